@@ -123,13 +123,13 @@ def read(name: str) -> dict[Any, Any]:
     return read_library(name) | {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
 
 
-def changed() -> list[ProcessSetting]:
-    """Return the calls that reproduce the settings which do not have their defaults."""
+def changed() -> dict[str, ProcessSetting]:
+    """Return the calls that reproduce the settings which do not have their defaults, each under its `repr`."""
     found = list(_setter_calls(MODULES, skips_defaults=True))
     if (logging := sys.modules.get("logging")) is not None:
         names = logging.getLevelNamesMapping().items()
         found += [("logging", "addLevelName", (level, name), {}) for name, level in names if not hasattr(logging, name)]
-    return found
+    return {repr(each): each for each in found}
 
 
 def apply(calls: Iterable[ProcessSetting]) -> None:

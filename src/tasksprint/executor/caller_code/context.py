@@ -128,7 +128,7 @@ class Contexts:
         """Capture the script's state at its first call, as a process pool would when it starts its workers."""
         main, preparation, inherits = vars(sys.modules["__main__"]), self._preparation, self.imports.sends_settings
         attributes = {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)}
-        calls, is_local = settings.changed() if inherits else [], self._owner.is_local
+        calls, is_local = [*settings.changed().values()] if inherits else [], self._owner.is_local
         if preparation.seeds_torch:
             calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
         if self._owner.is_own and not self._files:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from tasksprint.executor.caller_code import script_code, watches
+from tasksprint.executor.caller_code import script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
@@ -111,8 +111,9 @@ class ModuleSnapshots:
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.uses.passed), taken))
         copied = qualified.intersection(name for name, variable in script.imports if variable in self.sent_globals)
-        found = only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed)
-        hints = Hints(*found, copied, settings=frozenset(map(repr, settings.changed())))
+        roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
+        uses = tuple(script_names.uses_of(script, steps, roots))
+        hints = Hints(uses, only(script.own_strings), only(script.computed), copied, settings={*settings.changed()})
         if self._owner and self._owner.is_local:
             values = script.own_strings.union(word.rpartition("=")[2] for word in sys.argv[1:])
             assigned = (name for name, value in os.environ.copy().items() if name in script.written and value in values)

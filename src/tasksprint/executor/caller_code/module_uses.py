@@ -15,7 +15,6 @@ from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, own_dict
 from tasksprint.worker.pickling.module_locations import is_library
 
-_ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 _FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
 
 
@@ -26,8 +25,6 @@ class ModuleUses:
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
-        # The names of what the running code, or a function that it calls, may change or hand on.
-        self.exposed: set[Any] = set()
         self.passed: set[str] = set()  # The modules that it uses as values.
         self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
@@ -39,18 +36,10 @@ class ModuleUses:
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
-                self._expose(each)
         self.places |= found.places
-
-    def _expose(self, effect: Effect) -> None:
-        if effect.action != effects.READS and effect.path not in _ONLY_READING:
-            self.exposed.update(effect.path, *(each for each in effect.arguments if isinstance(each[0], str)))
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""
-        # Any of the script's functions may have run, because a library such as click can call it.
-        if effect.is_for_effect or effect.action == ASSIGNS:
-            self._expose(effect)
         if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
             effect = effect._replace(path=effect.path[:-1])
         with suppress(Exception):  # A proxy may raise anything when it is inspected.

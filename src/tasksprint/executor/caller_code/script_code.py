@@ -40,7 +40,6 @@ class ScriptCode:
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
-        self.called: set[Any] = set()  # All names on the way to a method that is called now, or for an effect.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
@@ -50,13 +49,14 @@ class ScriptCode:
         self.used_before: dict[str, frozenset[str]] = {}
         self.uses = ModuleUses()
         self._is_assigned: dict[str, bool] = {}
-        self._own_codes = _codes() if version else {}
-        for code, (namespace, has_run) in self._own_codes.items():
+        self.own_codes = _codes() if version else {}
+        for code, (namespace, has_run) in self.own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
-        self.uses.add_changes_by(self._called(CALLED_MAX) if version else ())
-        for code, (namespace, _) in self._own_codes.items():
+        self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
+        self.reached = {each.code: each.scope for each in called}  # The running code, and the functions that it calls.
+        for code, (namespace, _) in self.own_codes.items():
             if code.co_name == "<module>" and namespace.get("__name__") == "__main__":
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
         # A function that is not running may be an initializer or a call.
@@ -83,8 +83,8 @@ class ScriptCode:
         A worker must get the same object, so the script must not choose one by an assignment or by an argument.
         """
         blank, chosen, fillers = set(), set(), defaultdict[Any, set[str]](set)
-        functions = [code for code, (_, has_run) in self._own_codes.items() if not has_run]
-        for code in self._own_codes:
+        functions = [code for code, (_, has_run) in self.own_codes.items() if not has_run]
+        for code in self.own_codes:
             tested = {each.path for each in effects.of(code) if each.action == effects.TESTS}
             for each in (each for each in effects.of(code) if each.action == ASSIGNS):
                 if each.arguments == (((None,),),):
@@ -109,31 +109,31 @@ class ScriptCode:
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
             for each in (each for each in code.effects if each.action == ASSIGNS):
-                if code.code in self._own_codes or _uses_arguments(code.code, each):
+                if code.code in self.own_codes or _uses_arguments(code.code, each):
                     *outer, holder, _ = code.objects_on(each.path)
                     found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
         return found
 
     def _called(self, count: int) -> Iterator[Code]:
-        running = [Code(code, scope) for code, (scope, has_run) in self._own_codes.items() if has_run]
-        return islice(called_from(running), len(self._own_codes) + count)
+        running = [Code(code, scope) for code, (scope, has_run) in self.own_codes.items() if has_run]
+        return islice(called_from(running), len(self.own_codes) + count)
 
     @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
-        return _strings_in([*self._own_codes, *self._module_codes])
+        return _strings_in([*self.own_codes, *self._module_codes])
 
     @cached_property
     def own_strings(self) -> set[str]:
         """The strings and keywords in the script, except those that it uses only as keys to read an item."""
         keys, others = set[Any](), set[Any]()
-        for steps in map(bytecode.steps_of, self._own_codes):
+        for steps in map(bytecode.steps_of, self.own_codes):
             for before, step, after in zip(steps, steps[1:], steps[2:], strict=False):
                 is_key = after.opname == "BINARY_SUBSCR" or (after.opname, after.argrepr) == ("BINARY_OP", "[]")
                 if step.opname == "LOAD_CONST" and type(step.argval) is str:
                     (keys if is_key or before.argval == "get" else others).add(step.argval)
-        tuples = (each for code in self._own_codes for each in code.co_consts if type(each) is tuple)
-        return _strings_in(self._own_codes) - keys.difference(others, *tuples)
+        tuples = (each for code in self.own_codes for each in code.co_consts if type(each) is tuple)
+        return _strings_in(self.own_codes) - keys.difference(others, *tuples)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:
@@ -153,8 +153,6 @@ class ScriptCode:
         for effect in code.effects:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
-            is_called = action == effects.DROPS or (action == effects.CALLS and self._own_codes[code.code][1])
-            self.called.update(path[:-1] if is_called else ())
             self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))

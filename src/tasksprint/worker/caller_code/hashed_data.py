@@ -14,6 +14,7 @@ from collections.abc import Callable
 from types import CodeType
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.possible_changes import PossibleChanges
 from tasksprint.worker.caller_code.statements import Link, links
 from tasksprint.worker.pickling import bytecode, effects, layout
@@ -29,7 +30,8 @@ class HashedData:
     def is_workers(self, top: Route) -> bool:
         if not (found := self._hashing(top)) or any(top in each.results for each in found):
             return bool(found)
-        return not self._may_be_changed(top) and (top[1] not in self._records.hints.exposed or self._is_looked_up(top))
+        is_read = self._changes.is_among(top, self._records.uses.exposed)
+        return not self._may_be_changed(top) and (not is_read or self._is_looked_up(top))
 
     def is_in_conflict(self, top: Route) -> bool:
         """Return whether a call may need both the script's changes and the worker's hashes."""
@@ -43,14 +45,15 @@ class HashedData:
         return [each for each in used if any(each.span[0] <= it < each.span[1] for it in calls)]
 
     def _may_be_changed(self, top: Route) -> bool:
-        return top[1] in self._records.hints.called or self._changes.may_assign(top[1], None)
+        return self._changes.is_among(top, self._records.uses.called) or self._changes.may_assign_in(top)
 
     def _is_looked_up(self, top: Route) -> bool:
         """Return whether a function or method uses both a global and `hash`, and changes nothing."""
-        hashing = {it for _, it in self._code.functions_with("hash") if bytecode.uses_hash(it) and _only_reads(it)}
-        names, kind = {each.co_name for each in hashing}, type(layout.global_at(str(top[0]), str(top[1]))).__qualname__
-        users = [it for _, it in self._code.functions_with(top[1]) if it in hashing or names.intersection(it.co_names)]
-        return any(map(_only_reads, users)) or any(each.co_qualname.startswith(f"{kind}.") for each in hashing)
+        changes, kind = self._changes, type(layout.global_at(str(top[0]), str(top[1])))
+        hashing = [it for it in changes.functions_with("hash") if bytecode.uses_hash(it.code) and _only_reads(it.code)]
+        callers = {it.code for each in hashing for it in (each, *changes.users(owners.route_to(each)))}
+        is_looked_up = any(each.code in callers and _only_reads(each.code) for each in changes.users(top))
+        return is_looked_up or any(each.code.co_qualname.startswith(f"{kind.__qualname__}.") for each in hashing)
 
 
 def _only_reads(function: CodeType) -> bool:

@@ -57,7 +57,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
-        self._of_initializer: set[str] = set()  # The `repr` of each setting of the process that it has changed.
+        self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
@@ -67,9 +67,10 @@ class ImportedModules:
         self._own_values.note_start()
         if imports.snapshot and imports.snapshot != self.imports.snapshot:
             stream = user_code.joined(imports.snapshot, read)
-            self._state.look_for(self._records.extend(pickle.load(stream)))
+            snapshot, hints = pickle.load(stream), Hints()
             with suppress(EOFError):
-                self._records.hints = Hints(*pickle.load(stream))
+                hints = Hints(*pickle.load(stream))
+            self._state.look_for(self._records.extend(snapshot, hints))
         self.imports, self._module_count = imports, 0
         self._hook.install()
 
@@ -127,10 +128,10 @@ class ImportedModules:
     @contextmanager
     def initializing(self) -> Iterator[None]:
         """Run the initializer in the block. See `ModuleState.initializing`."""
-        before = set(map(repr, settings.changed()))
+        before = settings.changed()
         with self._state.initializing():
             yield
-        self._of_initializer = set(map(repr, settings.changed())) - before
+        self._of_initializer = settings.changed().keys() - before
 
     @contextmanager
     def importing_script(self) -> Iterator[None]:
@@ -189,11 +190,11 @@ class ImportedModules:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: settings.read_library(name) for name in self._settings}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
-        chosen = self._records.hints.settings | self._of_initializer
-        of_process = [each for each in settings.changed() if rewinds and repr(each) in chosen]
+        chosen = self._of_initializer.union(self._records.hints.settings) if rewinds else set()
+        of_process = {key: each for key, each in settings.changed().items() if key in chosen} if chosen else {}
         with self._state.unchanged(rewinds=rewinds):
             yield
-        settings.apply(each for each in of_process if repr(each) not in map(repr, settings.changed()))
+        settings.apply(each for key, each in of_process.items() if key not in settings.changed())
         os.environ.update(variables)
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
             settings.write(name, before.get(name, self._settings[name]))

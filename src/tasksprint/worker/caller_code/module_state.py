@@ -583,8 +583,9 @@ class ModuleState:
     # --- Values that belong to this process ---
 
     def _is_memo(self, number: int) -> bool:
-        name, is_dict = self._records[number].step, issubclass(type(self._objects[number]), dict)
-        return is_dict and name not in self._records.snapshot.intent.mentioned and is_memo(self._own_values.code, name)
+        (root, steps), is_dict = self._records.path(number), issubclass(type(self._objects[number]), dict)
+        module = self._records[root].content[0] if self._records[root].kind == graph.ROOT else ""
+        return is_dict and bool(steps) and is_memo(self._own_values.changes, (module, *steps))
 
     def _left_to_worker(self, number: int) -> set[str]:
         def is_sendable(part: int) -> bool:
@@ -593,8 +594,7 @@ class ModuleState:
 
         if self._records[number].kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
             return set()
-        holder, code = self._objects[number], self._own_values.code
-        return one_time_setups.left_to_worker(self._records, code, number, holder, is_sendable)
+        return one_time_setups.left_to_worker(self._own_values.changes, number, self._objects[number], is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

@@ -10,9 +10,10 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
+from tasksprint.worker.caller_code.owners import Names
 from tasksprint.worker.pickling import layout, notices
 from tasksprint.worker.pickling.layout import Route, Step
 
@@ -82,19 +83,28 @@ class Snapshot(NamedTuple):
     intent: Intent
 
 
+class Uses(NamedTuple):
+    """The names that the script's code uses, with their owners. The first three are those of `Intent`."""
+
+    written: Names = {}
+    mentioned: Names = {}
+    in_functions: Names = {}
+    called: Names = {}  # Those on the way to a method that it calls now, or for an effect.
+    exposed: Names = {}  # Those of what the running code, or a function that it calls, may change or hand on.
+
+
 class Hints(NamedTuple):
     """Further evidence from the script. It follows the snapshot as a plain tuple, which release 0.4 does not read."""
 
+    uses: tuple[Names, ...] = ()  # The fields of `Uses`.
     strings: frozenset[str] = frozenset()  # The strings and keywords in its code.
     computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
-    called: frozenset[str] = frozenset()  # The names on the way to a method that its running code calls.
-    exposed: frozenset[str] = frozenset()  # See `ModuleUses.exposed`.
     copied: frozenset[str] = frozenset()  # The globals of modules that calls get through `from module import name`.
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
     # The environment variables that it assigns, and whose present values are in its code or on its command line. This
     # is empty if the cluster is not local, because such workers need the imports to set them.
     variables: frozenset[str] = frozenset()
-    settings: frozenset[str] = frozenset()  # The `repr` of each setting of its process that is not the default.
+    settings: Collection[str] = ()  # The keys of `settings.changed()`.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
@@ -116,7 +126,7 @@ class Records:
     """The current version of each record, by its number."""
 
     def __init__(self) -> None:
-        self.snapshot, self.hints = Snapshot({}, Intent()), Hints()
+        self.snapshot, self.hints, self.uses = Snapshot({}, Intent()), Hints(), Uses()
         self.changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self.is_muted = False
@@ -125,9 +135,11 @@ class Records:
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
 
-    def extend(self, snapshot: Snapshot) -> list[int]:
+    def extend(self, snapshot: Snapshot, hints: Hints) -> list[int]:
         """Take a snapshot, which may be older than the last one. Return its new records, parents before children."""
-        known, records = self.snapshot.records, snapshot.records
+        known, records, intent = self.snapshot.records, snapshot.records, snapshot.intent
+        without_owners = (dict.fromkeys(it, ((),)) for it in (intent.written, intent.mentioned, intent.in_functions))
+        self.hints, self.uses = hints, Uses(*hints.uses or without_owners)
         self.snapshot = snapshot._replace(records={**records, **known})
         new = sorted(records.keys() - known.keys())
         for number in new:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from functools import lru_cache
+from collections.abc import Iterable, Iterator
+from functools import lru_cache, partial
 from inspect import CO_VARKEYWORDS
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code import owners
+from tasksprint.worker.caller_code.object_graph import KEEP
+from tasksprint.worker.caller_code.owners import Names, Owner
+from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.layout import Route, Step
@@ -34,21 +38,81 @@ class Difference(NamedTuple):
         return self.full_route[1]
 
     @property
+    def top_route(self) -> Route:
+        return self.full_route[:2]
+
+    @property
     def name(self) -> Any:
         return effects.name_of(self.step)
 
 
 class PossibleChanges:
+    """A route leads to a field. It starts with the name of a module."""
+
     def __init__(self, records: graph.Records, code: UserCode) -> None:
         self.records, self.code = records, code
 
+    # --- Which code means a field ---
+
+    def is_among(self, route: Route, names: Names) -> bool:
+        """Return whether a field may be one of those that the script uses in some way (`Records.uses`)."""
+        name = effects.name_of(route[-1])
+        return self.is_meant(route, ((name, owner) for owner in names.get(name, ())))
+
+    def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]]) -> bool:
+        """Return whether a field may be one of some names, each with its owner."""
+        found = {owner for name, owner in used if name == effects.name_of(route[-1])}
+        return bool(found) and any(map(partial(owners.are_related, self._owner(route)), found))
+
+    def _owner(self, route: Route) -> Owner:
+        module, records = str(route[0]), self.records
+        if len(route) != 2:
+            return owners.of_object(layout.follow(sys.modules.get(module), route[1:-1]))
+        # After `from module import name`, two modules have the same value, here or in the script.
+        items = {name: records[roots[0]].fields.get(route[1], KEEP) for name, roots in records.roots.items()}
+        same = (name for name, each in items.items() if each == items.get(module) != KEEP)
+        return *owners.of_global(module, route[1], self.code.modules), *same
+
+    def users(self, route: Route) -> Iterator[Code]:
+        """Yield the functions of the modules that may use a field."""
+        name = effects.name_of(route[-1])
+        for each in (it for it in self.functions_with(name) if name in it.code.co_names):
+            if each.scope["__name__"] not in sys.modules or self.is_meant(route, owners.mentions(each, {name})):
+                yield each
+
+    def is_used(self, route: Route) -> bool:
+        """Return whether a function of the script or of a module may use a field."""
+        return self.is_among(route, self.records.uses.in_functions) or any(self.users(route))
+
+    def functions_with(self, name: object) -> Iterator[Code]:
+        for module, each in self.code.functions_with(name):
+            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module})
+
+    def _is_in_use(self, function: Route) -> bool:
+        return self.is_among(function, self.records.uses.mentioned) or any(self.users(function))
+
+    # --- What that code may do ---
+
+    def is_written(self, field: Difference) -> bool:
+        """Return whether the script assigns a field or its global.
+
+        It may assign the name in another object, and copy that with a line such as `vars(one).update(vars(other))`.
+        """
+        uses, top = self.records.uses, field.top_route
+        if self.is_among(field.full_route, uses.written) or self.is_among(top, uses.written):
+            return True
+        is_inside = len(field.route) > 1
+        return field.name in uses.written and (
+            (is_inside and self.is_among(top, uses.exposed)) or self.may_be_changed(field)
+        )
+
     def may_be_changed(self, field: Difference) -> bool:
         is_passed = field.route[0] in self.records.snapshot.intent.passed
-        return is_passed or self.may_assign(field.top, field.name) or self._is_nonlocal(field)
+        return is_passed or self.may_assign(field.full_route) or self._is_nonlocal(field)
 
     def is_named(self, field: Difference) -> bool:
         is_string = field.name in self.records.hints.strings
-        return is_string or self.may_assign(field.top, field.name, by_name=True) or self._is_nonlocal(field)
+        return is_string or any(self._assigning(field.full_route, by_name=True)) or self._is_nonlocal(field)
 
     def _is_nonlocal(self, field: Difference) -> bool:
         """Return whether the field is a variable that a closure assigns, and that closure is a global in use."""
@@ -60,26 +124,25 @@ class PossibleChanges:
             for name, function in layout.fields_of(module).items()
             if type(function) is FunctionType
             for variable, each in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-            if each is cell and self._is_in_use(str(name))
+            if each is cell and self._is_in_use((field.route[0], name))
             for effect in effects.of(function.__code__)
         )
-
-    def _is_in_use(self, function: str) -> bool:
-        return function in self.records.snapshot.intent.mentioned or self.code.is_used_by_a_function(function)
 
     def is_within_reach(self, field: Difference) -> bool:
         """Return whether the script names an object through which a method could change the field."""
         is_constant = len(field.route) == 1 and not layout.has_identity(type(field.own))
-        return not (is_constant or self.records.snapshot.intent.mentioned.isdisjoint([field.top, field.name]))
+        routes = field.top_route, field.full_route
+        return not is_constant and any(self.is_among(each, self.records.uses.mentioned) for each in routes)
 
     def has_setattr(self, field: Difference) -> bool:
         """Return whether the script names a method of the field's object that assigns computed attributes."""
-        kind, mentioned = self.records[field.holder].signature, self.records.snapshot.intent.mentioned
+        kind = self.records[field.holder].signature
         return any(
             word == "setattr" or any(each.may_compute_name and word in each.path for each in effects.of(it))
             for word in graph.DYNAMIC_ACCESS
             for home, it in self.code.functions_with(word)
-            if it.co_name in mentioned and f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}"
+            if f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}"
+            if self.is_among((*field.route, it.co_name), self.records.uses.mentioned)
         )
 
     def may_compute_name(self, field: Difference) -> bool:
@@ -89,27 +152,43 @@ class PossibleChanges:
         # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
         return any(
             not code.co_flags & CO_VARKEYWORDS or code.co_name in computed
-            for code, effect in self._assigning(field.top, field.name)
+            for code, effect in self._assigning(field.full_route)
             if effect.may_compute_name
         ) or self.code.is_used_by_a_function("setattr")
 
-    def may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
-        return any(self._assigning(top, name, by_name=by_name))
+    def may_assign(self, route: Route) -> bool:
+        return any(self._assigning(route))
 
-    def _assigning(
-        self, top: Step, name: object, *, by_name: bool = False
-    ) -> Iterator[tuple[CodeType, effects.Effect]]:
-        """Yield the functions in use, other than special methods, that may assign a field in a global, and how."""
-        users = (each for word in (top, name, "globals") for each in self.code.functions_with(word))
+    def may_assign_in(self, top: Route) -> bool:
+        """Return whether a function may rebind a global, or call a method of it or assign a computed key in it."""
+        return self.may_assign((*top, (None,)))
+
+    def _assigning(self, route: Route, *, by_name: bool = False) -> Iterator[tuple[CodeType, effects.Effect]]:
+        """Yield the functions in use, other than special methods, that may assign a field, and how."""
+        words = route[1], effects.name_of(route[-1]), "globals"
         return (
-            (each, effect)
-            for module, each in users
-            if module in sys.modules
-            if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
-            if self._is_in_use(each.co_name)
-            for effect in _without_aliases(each)
-            if _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
+            (each.code, effect)
+            for each in (it for word in words for it in self.functions_with(word))
+            if each.scope["__name__"] in sys.modules
+            if not (each.code.co_name.endswith("__") and each.code.co_qualname != each.code.co_name)
+            for effect in _without_aliases(each.code)
+            if self._assigns(each, effect, route, by_name) and self._is_in_use(owners.route_to(each))
         )
+
+    def _assigns(self, function: Code, effect: effects.Effect, route: Route, by_name: bool) -> bool:
+        (*holder, last), top, name = effect.path, route[1], effects.name_of(route[-1])
+        if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
+            is_global = last == top and top not in effects.local_variables(function.code)
+            is_named = effects.name_of(last) == name if holder else is_global
+            used = list(owners.references(function, effect.path, (top, name))) if is_named else []
+            return self.is_meant(route if holder else route[:2], used[-1:])
+        if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
+            return name in effect.keywords
+        if by_name or effect.action not in (effects.ASSIGNS, effects.DROPS):
+            return False
+        # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
+        inside = owners.references(function, tuple(holder), [top]) if top in holder and top != name else ()
+        return "globals" in holder or self.is_meant(route[:2], inside)
 
 
 @lru_cache(4_096)
@@ -117,21 +196,10 @@ def _without_aliases(function: CodeType) -> list[effects.Effect]:
     """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
     found, aliases, local = [], dict[Any, effects.Path](), effects.local_variables(function)
     for each in effects.of(function):
-        if each.action == effects.ASSIGNS and each.path[1:]:
+        if each.action == effects.ASSIGNS and each.path[-1] == effects.COMPUTED_KEY:
             each = each._replace(path=aliases.get(each.path[0], each.path[:1]) + each.path[1:])
-        elif each.action == effects.ASSIGNS and each.path[0] in local and each.arguments:
+        elif each.action == effects.ASSIGNS and each.path[0] in local and each.arguments and not each.path[1:]:
             value = aliases.get(each.arguments[0][0], each.arguments[0][:1]) + each.arguments[0][1:]
             aliases[each.path[0]] = each.path if value[-1] == effects.RESULT or type(value[0]) is tuple else value
         found.append(each)
     return found
-
-
-def _assigns(effect: effects.Effect, top: Step, name: object, by_name: bool) -> bool:
-    *holder, last = effect.path
-    if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
-        return bool(effects.name_of(last) == name if holder else last == top)
-    if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
-        return name in effect.keywords
-    # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
-    is_inside = "globals" in holder or (top in holder and top != name)
-    return effect.action in (effects.ASSIGNS, effects.DROPS) and is_inside and not by_name

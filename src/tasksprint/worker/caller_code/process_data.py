@@ -81,7 +81,7 @@ class ProcessData:
 
     def keeps(self, field: Difference) -> bool:
         """Return whether a field is in a group that this worker keeps. A missing field starts no fresh import."""
-        top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
+        top, has_evidence = field.top_route, self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
             self._decided[top] = not self._is_touched(top) and self._decide(top)
             if self._hashed.is_in_conflict(top) and self._varying(top):
@@ -140,7 +140,7 @@ class ProcessData:
         self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
         if not is_tied:
             self._yielding |= copied
-        elif copied and any(self._code.is_used_by_a_function(str(name)) for _, name in group):
+        elif copied and any(any(self._changes.users(each)) for each in group):
             module, name = min(copied)
             reason = "it differs in each import, and a function of the script has imported the script's value"
             remedy = f"Pass it as an argument to the functions that must agree, or use {module}.{name} everywhere"
@@ -167,13 +167,13 @@ class ProcessData:
 
     def _is_touched(self, top: Route) -> bool:
         """Return whether the script's version may have changes, and is valid in a worker."""
-        value, intent = _value(top), self._records.snapshot.intent
+        value, intent, uses = _value(top), self._records.snapshot.intent, self._records.uses
         if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
-        is_exposed = top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
-        may_be_changed = is_exposed or top[0] in intent.passed or self._changes.may_assign(top[1], None)
-        return top[1] in intent.written or (may_be_changed and not self.is_hashed(top))
+        is_exposed = is_mutable and not layout.is_atom(value) and self._changes.is_among(top, uses.exposed)
+        may_be_changed = is_exposed or top[0] in intent.passed or self._changes.may_assign_in(top)
+        return self._changes.is_among(top, uses.written) or (may_be_changed and not self.is_hashed(top))
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""

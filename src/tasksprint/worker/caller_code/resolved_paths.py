@@ -33,9 +33,12 @@ class Code(NamedTuple):
         if path[0] not in effects.local_variables(self.code):
             return objects_on(path, self.scope)
         value = self.bound.get(path[0])
-        if value is None and (first := _definitions(self.code, self.scope.get("__package__") or "").get(path[0])):
+        if value is None and (first := self.definition(path[0])):
             value = _imported(*first.path) if first.action == effects.IMPORTS else self.value_of(first.arguments[0])
         return _along(path, [None, value])
+
+    def definition(self, variable: Any) -> Effect | None:
+        return _definitions(self.code, self.scope.get("__package__") or "").get(variable)
 
     def value_of(self, path: Path) -> Any:
         return self.objects_on(path)[-1]
@@ -44,7 +47,7 @@ class Code(NamedTuple):
         """Return the function that a call runs, with its arguments. For a class, that is `__init__`."""
         *_, holder, called = self.objects_on(call.path)
         if issubclass(type(called), type):
-            holder, called = _Instance(called), getattr_static(called, "__init__")
+            holder, called = Instance(called), getattr_static(called, "__init__")
         function = called.__func__ if type(called) in (classmethod, staticmethod) else called
         if type(function) is not FunctionType:
             return None
@@ -54,7 +57,7 @@ class Code(NamedTuple):
         return Code(code, function.__globals__, dict(defaults) | by_parameter(code, given, call.keywords))
 
 
-class _Instance(NamedTuple):
+class Instance(NamedTuple):
     """The result of calling a class."""
 
     kind: type
@@ -69,7 +72,7 @@ def _along(path: Path, found: list[Any]) -> list[Any]:
     for step in path[1:]:
         last = found[-1]
         if step == effects.RESULT and issubclass(type(last), type):
-            found.append(_Instance(last))
+            found.append(Instance(last))
         elif type(step) is tuple and type(last) is dict:
             found.append(last.get(step[0]))
         else:
@@ -78,7 +81,7 @@ def _along(path: Path, found: list[Any]) -> list[Any]:
 
 
 def _class_or(value: Any) -> Any:
-    return value.kind if type(value) is _Instance else value
+    return value.kind if type(value) is Instance else value
 
 
 @lru_cache(4_096)

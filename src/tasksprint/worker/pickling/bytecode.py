@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dis
 import re
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import pairwise
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
@@ -103,6 +104,25 @@ def direct_imports(code: CodeType, package: str) -> frozenset[str]:
     steps = steps_of(code)
     found = {name for at in range(len(steps)) for name, _ in imported_at(steps, at, package)}
     return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
+
+
+def stored_repeatedly(codes: Iterable[CodeType]) -> set[str]:
+    """Return the globals that some code assigns in a function, in a loop, or in more than one place."""
+    counts = Counter[str]()
+    for code in codes:
+        steps = steps_of(code)
+        loops = [range(step.argval, step.offset) for step in steps if "JUMP_BACKWARD" in step.opname]
+        stores = (it for it in steps if it.opname == "STORE_NAME" and code.co_name == "<module>")
+        for step in (*stores, *(it for it in steps if it.opname in _ASSIGNS)):
+            counts[step.argval] += 1 + (step.opname in _ASSIGNS or any(step.offset in each for each in loops))
+    return {name for name, count in counts.items() if count > 1}
+
+
+@lru_cache(_CACHED)
+def attributes_of_choices(code: CodeType) -> frozenset[str]:
+    """Return the `c` of each `(a or b).c`. The paths in `effects` have only one of the alternatives."""
+    steps = (it for it in dis.get_instructions(code) if it.is_jump_target)
+    return frozenset(it.argval for it in steps if it.opname.endswith(("_ATTR", "_METHOD")))
 
 
 def has_loop(code: CodeType) -> bool:

@@ -1,0 +1,97 @@
+"""Tells apart the globals and attributes that have the same name, by the module or the class that each belongs to.
+
+That is its *owner*: the names of the modules that have the global, or of the class and its bases. Instances of one
+class are not told apart, because a variable may have held another when the code ran. An empty owner stands for any.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from inspect import getattr_static
+from types import FunctionType, ModuleType
+from typing import Any
+
+from tasksprint.worker.caller_code.resolved_paths import Code, Instance, objects_on
+from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling.effects import Path
+
+Owner = tuple[str, ...]
+Names = Mapping[Any, Collection[Owner]]  # The names and keys that some code uses, and the owner of each use.
+
+
+def of_object(value: Any) -> Owner:
+    """Return the owner of the fields of an instance or a class."""
+    kind: type = value if issubclass(type(value), type) else type(value)
+    is_known = value is not layout.MISSING and layout.is_open(kind)
+    return tuple(f"{each.__module__}:{each.__qualname__}" for each in kind.__mro__) if is_known else ()
+
+
+def of_global(module: str, name: Any, others: Iterable[str]) -> Owner:
+    """Return the owner of a global: its module, and those of the others that have the same object under its name."""
+    value = layout.global_at(module, name)
+    return module, *(it for it in others if value is not layout.MISSING and layout.global_at(it, name) is value)
+
+
+def are_related(one: Owner, other: Owner) -> bool:
+    return not one or not other or one[0] in other or other[0] in one
+
+
+def route_to(function: Code) -> layout.Route:
+    """Return a function's module, its classes and its name. For one inside another function, this leads nowhere."""
+    return function.scope["__name__"], *function.code.co_qualname.split(".")
+
+
+def references(code: Code, path: Path, names: Container[Any]) -> Iterator[tuple[Any, Owner]]:
+    """Yield the name and the owner of each global, attribute and key on a path that is among `names`."""
+    if (first := code.definition(path[0])) and first.action == effects.IMPORTS:
+        module, _, name = first.path[0].rpartition(".")
+        yield from [(name, (module,) if module in sys.modules or not module else ())] * (name in names)
+    if path[0] in names and path[0] not in effects.local_variables(code.code):
+        yield path[0], (str(code.scope.get("__name__")),)
+    for at, step in enumerate(path[1:], 1):
+        if (name := effects.name_of(step)) in names:
+            is_certain = bytecode.attributes_of_choices(code.code).isdisjoint(path[1 : at + 1])
+            yield name, _owner(_holder(code, path[:at], is_key=type(step) is tuple), step) if is_certain else ()
+
+
+def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
+    """Return the owner of each use of some names, all of which the code has in it."""
+    paths = (it.path[1:] if it.action == effects.IMPORTS else it.path for it in (code.effects if names else ()))
+    found = [each for path in paths for each in references(code, path, names)]
+    return found + [(name, ()) for name in names.difference(name for name, _ in found)]
+
+
+def _holder(code: Code, path: Path, *, is_key: bool) -> Any:
+    """Return the object at the end of a path, or one of its class, or None if that is not certain."""
+    function, variable, (_, first, *_) = code.code, path[0], (found := code.objects_on(path))
+    if variable in effects.local_variables(function):
+        stores = [each for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))]
+        if len(stores) + (variable in effects.parameters_behind(function, [variable])) != 1:
+            return None
+        if not stores:
+            *_, kind, method = objects_on(route_to(code)[1:], code.scope)
+            is_self = issubclass(type(kind), type) and type(method) is not staticmethod
+            return Instance(kind) if is_self and path == function.co_varnames[:1] else None
+        is_imported = (definition := code.definition(variable)) and definition.action == effects.IMPORTS
+        if not is_imported and type(first) is not Instance:
+            return {} if is_key and not path[1:] and stores[0].arguments == (("",),) else None
+    # The attributes of a new instance need not be those of its class.
+    return None if Instance in map(type, found[:-1]) else found[-1]
+
+
+def _owner(holder: Any, step: Any) -> Owner:
+    if type(holder) is ModuleType:
+        return (holder.__name__,) if step in vars(holder) else ()
+    kind: type = holder.kind if type(holder) is Instance else type(holder)
+    hooks = ("__getitem__", "__setitem__") if type(step) is tuple else ("__getattr__", "__setattr__")
+    is_proxy = any(type(getattr_static(kind, name, None)) is FunctionType for name in (*hooks, "__get__"))
+    is_namespace = type(holder) is dict and "__name__" in holder  # It may be the result of `globals()`.
+    if is_proxy or is_namespace or type(getattr_static(kind, str(step), None)) is property:
+        return ()
+    if type(holder) is not Instance or not layout.is_open(kind):
+        return of_object(kind if type(holder) is Instance else holder)
+    kinds = [kind]
+    for each in kinds:  # A method of a mixin may use what another base of its instance defines.
+        kinds += type.__subclasses__(each)
+    return tuple(dict.fromkeys(name for each in kinds for name in of_object(each)))
