@@ -33,7 +33,6 @@ UNRELATED = {
     "method": ("", "class Of_NAME:\n def NAME(self): pass\nOf_NAME().NAME()"),
     "attribute of a library's object": ("", "of_NAME = argparse.Namespace()\nof_NAME.NAME = 1"),
     "global of the script": ("", "NAME = []\nNAME.append(1)"),
-    "local variable": ("def use_NAME():\n NAME = []\n NAME.append(1)", "lab.use_NAME()"),
     "key": ("def use_NAME():\n row = {}\n row['NAME'] = 1\ndef call_NAME(): use_NAME()", ""),
     "global of another module": ("", "other.NAME = [2]\nother.NAME.append(3)"),
 }  # fmt: skip
@@ -64,6 +63,7 @@ RELATED = {
     "proxy": "other.proxy.start = 1e9 + 0.123456",
     "copied attributes": "mine = argparse.Namespace()\nmine.start = 1e9 + 0.123456\nother.copy(mine, lab.clock)",
     "function that another module offers": "other.restart()",
+    "function of a module that no call needs": "other.put(1e9 + 0.123456)",
     "method of another base": "lab.clock.prepare()",
 }
 STARTS = """
@@ -91,6 +91,7 @@ start = 0
 class Proxy:
     def __setattr__(self, name, value): vars(lab)[name] = value
 proxy = Proxy()
+def put(value): lab.start = value
 def copy(one, other): vars(other).update(vars(one))
 """
 

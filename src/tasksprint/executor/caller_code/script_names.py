@@ -18,7 +18,7 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
     found: list[dict[Any, set[Owner]]] = [{} for _ in Uses._fields]
-    written, mentioned, in_functions, called, exposed = found
+    written, mentioned, in_functions, called, exposed, stored = found
 
     def add(target: dict[Any, set[Owner]], used: Iterable[tuple[Any, Owner]]) -> None:
         for name, owner in used:
@@ -34,16 +34,23 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
         add(in_functions, () if has_run else used)
         for effect in code.effects:
             action, path = effect[:2]
-            if action == ASSIGNS and path[1:] and effects.name_of(path[-1]) in names:
-                add(written, [*references(code, path, names)][-1:])
+            add(written, _assigned(code, effect, names))
             if path[1:] and (action == effects.DROPS or (action == effects.CALLS and has_run)):
                 add(called, references(code, path[:-1], names))
             if effect.is_for_effect or action == ASSIGNS:  # The function may have run, as a command of click does.
                 add(exposed, _exposed(code, effect, names))
     for each, scope in script.reached.items():
         code = Code(each, scopes.get(id(scope), scope))
-        add(exposed, (it for effect in code.effects for it in _exposed(code, effect, names)))
+        for effect in code.effects:
+            add(exposed, _exposed(code, effect, names))
+            if not each.co_name.endswith("__") and effect.path[0] not in each.co_varnames[: each.co_argcount]:
+                add(stored, (it for it in _assigned(code, effect, names) if it[1]))
     return Uses(*found)
+
+
+def _assigned(code: Code, effect: Effect, names: Collection[Any]) -> list[tuple[Any, Owner]]:
+    is_field = effect.action == ASSIGNS and effect.path[1:] and effects.name_of(effect.path[-1]) in names
+    return list(references(code, effect.path, names))[-1:] if is_field else []
 
 
 def _exposed(code: Code, effect: Effect, names: Collection[Any]) -> Iterator[tuple[Any, Owner]]:

@@ -112,7 +112,7 @@ class PossibleChanges:
 
     def is_named(self, field: Difference) -> bool:
         is_string = field.name in self.records.hints.strings
-        return is_string or any(self._assigning(field.full_route, by_name=True)) or self._is_nonlocal(field)
+        return is_string or self.may_assign(field.full_route, by_name=True) or self._is_nonlocal(field)
 
     def _is_nonlocal(self, field: Difference) -> bool:
         """Return whether the field is a variable that a closure assigns, and that closure is a global in use."""
@@ -156,8 +156,9 @@ class PossibleChanges:
             if effect.may_compute_name
         ) or self.code.is_used_by_a_function("setattr")
 
-    def may_assign(self, route: Route) -> bool:
-        return any(self._assigning(route))
+    def may_assign(self, route: Route, *, by_name: bool = False) -> bool:
+        is_stored = any(self.is_among(each, self.records.uses.stored) for each in (route, route[:2]))
+        return is_stored or any(self._assigning(route, by_name=by_name))
 
     def may_assign_in(self, top: Route) -> bool:
         """Return whether a function may rebind a global, or call a method of it or assign a computed key in it."""
