@@ -99,7 +99,9 @@ class MachineQueries:
         if not self._varies:
             is_path = function is MISSING and self._asks_path(call.func, module, origins)
             return (is_path or _is_library_function(function)) and all(map(_is_integer, arguments))
-        if is_draw(function):  # Release 0.4 keeps the result of `random.choice(...)`, but sends that of `choice(...)`.
+        # Release 0.4 keeps the result of `random.choice(...)`. It sends that of `choice(...)`, `secrets.choice(...)`
+        # and `secrets.randbelow(...)`, and programs may rely on all workers having the same.
+        if is_draw(function):
             return isinstance(call.func, ast.Attribute) and _resolved(call.func.value, module, origins) is not secrets
         if not _is_library_function(function) or function is secrets.randbelow:
             return False

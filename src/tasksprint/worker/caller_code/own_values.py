@@ -197,8 +197,7 @@ class OwnValues:
             return True
         is_of_script = self._is_of_script(field)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
-            is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            if is_as_long and any(may_be_address(it) or may_be_name(it) for it in own - other):
+            if _are_like_sets(own, other) and any(may_be_address(it) or may_be_name(it) for it in own - other):
                 return True
             return self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
@@ -270,7 +269,7 @@ class OwnValues:
                 )
             return True
         self._varying.add(field.full_route)
-        if type(own) is type(other) is set and len(own) == len(other) and self._process_data.is_hashed(field.top_route):
+        if _are_like_sets(own, other) and self._process_data.is_hashed(top):
             return True
         # An `itertools.count` is treated like a number, because workers with the same one would make the same ids.
         if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
@@ -329,6 +328,10 @@ class OwnValues:
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
+
+
+def _are_like_sets(one: Any, other: Any) -> bool:
+    return type(one) is type(other) is set and len(one) == len(other)
 
 
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:

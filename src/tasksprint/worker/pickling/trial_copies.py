@@ -77,10 +77,12 @@ def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tu
     def dump(*, omits_integers: bool) -> tuple[_ContentsPickler, tuple[bytes, blobs.Buffers]]:
         stream, collector = by_value.BoundedStream(limit_bytes), blobs.BufferCollector()
         pickler = _ContentsPickler(stream, collector, root=value, number_of=number_of, omits_integers=omits_integers)
-        # The C pickler gives the same bytes much faster if it need not call Python for each item.
-        (by_value.Pickler(stream, collector) if _is_flat(value) else pickler).dump(value)
+        pickler.dump(value)
         return pickler, (stream.getvalue(), collector.buffers)
 
+    if _is_flat(value):  # The C pickler gives the same bytes much faster if it need not call Python for each item.
+        by_value.Pickler(stream := by_value.BoundedStream(limit_bytes)).dump(value)
+        return blobs.checksum(data := stream.getvalue(), []), (data, [])
     first, pickled = dump(omits_integers=False)
     parts = first.memo.copy().keys() | first.referred if max(first.integers, default=0) >= _ADDRESS_MIN else set()
     if not (addresses := {each: [at] for at, each in enumerate(first.integers) if each in parts}):
@@ -93,9 +95,9 @@ def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tu
 
 def _is_flat(value: Any) -> bool:
     """Return whether a container has only numbers and strings, none of which may be an `id`."""
-    if type(value) not in (list, tuple, dict, set) or layout.objects_in(value):
-        return False
-    return bool(max(filter(int.__instancecheck__, gc.get_referents(value)), default=0) < _ADDRESS_MIN)
+    items = gc.get_referents(value) if type(value) in (list, tuple, dict, set) else [[]]
+    is_simple = blobs.SIMPLE.issuperset(map(type, items))
+    return is_simple and max(filter(int.__instancecheck__, items), default=0) < _ADDRESS_MIN
 
 
 def digest(value: Any, number_of: NumberOf = lambda _: None, limit_bytes: int = sys.maxsize) -> bytes:
