@@ -34,6 +34,9 @@ UNRELATED = {
     "attribute of a library's object": ("", "of_NAME = argparse.Namespace()\nof_NAME.NAME = 1"),
     "global of the script": ("", "NAME = []\nNAME.append(1)"),
     "key": ("def use_NAME():\n row = {}\n row['NAME'] = 1\ndef call_NAME(): use_NAME()", ""),
+    "keyword": ("def use_NAME():\n row = {'NAME': 1}\n row.update(NAME=2)", "lab.use_NAME()"),
+    "field of a dataclass": ("", "@dataclasses.dataclass\nclass Of_NAME:\n NAME: int = 1"),
+    "attribute beside a result": ("", METHODS + "Of_NAME().fill()\nlab.link(str(lab.clock.start)[:0] + 'a')"),
     "global of another module": ("", "other.NAME = [2]\nother.NAME.append(3)"),
 }  # fmt: skip
 ENDING = """
@@ -48,41 +51,53 @@ def test_a_worker_keeps_its_own_values_although_other_code_uses_their_names(tmp_
     (tmp_path / "lab.py").write_text(LAB + module)
     (tmp_path / "other.py").write_text("\n".join(f"{name} = [1]" for name in NAMES))
     check = "print([one == other for one, other in zip(found, lab.look())])"
-    done = script(tmp_path, f"import argparse, lab, other, tasksprint\nlab.link('a')\n{lines}{ENDING}{check}")
+    done = script(
+        tmp_path, f"import argparse, dataclasses, lab, other, tasksprint\nlab.link('a')\n{lines}{ENDING}{check}"
+    )
     assert (done.stdout, done.stderr) == (f"{[False] * 4}\n", "")
 
 
-# In each case, the script replaces `lab.start` or `lab.clock.start` by a value that looks alike.
+# Each case has lines for the module, and lines with which the script replaces one of its times by another.
 RELATED = {
-    "loop over modules": "for name in 'lab', 'other':\n each = __import__(name)\n each.start = 1e9 + 0.123456",
-    "rebound variable": "each = lab.clock\neach.start = 1e9 + 0.123456\neach = argparse.Namespace()",
-    "conditional module": "(other if not first else lab).start = 1e9 + 0.123456",
-    "variable in a module's function": "lab.choose(False)",
-    "argument": "def put(each): each.start = 1e9 + 0.123456\nput(lab)",
-    "static method": "class Mine:\n @staticmethod\n def put(self): self.start = 1e9 + 0.123456\nMine.put(lab)",
-    "proxy": "other.proxy.start = 1e9 + 0.123456",
-    "copied attributes": "mine = argparse.Namespace()\nmine.start = 1e9 + 0.123456\nother.copy(mine, lab.clock)",
-    "function that another module offers": "other.restart()",
-    "function of a module that no call needs": "other.put(1e9 + 0.123456)",
-    "method of another base": "lab.clock.prepare()",
-}
+    "loop over modules": ("", "for name in 'lab', 'other':\n each = __import__(name)\n each.start = NEW + len(name)"),
+    "rebound variable": ("", "each = lab.Clock.one\neach.start = NEW\neach = argparse.Namespace()"),
+    "conditional module": ("", "(other if not first else lab).start = NEW"),
+    "variable of a function": (
+        "import sys\ndef put(flag):\n each = Other if flag else sys.modules[__name__]\n each.start = NEW",
+        "lab.put(0)",
+    ),
+    "static method": ("", "class Mine:\n @staticmethod\n def put(self): self.start = NEW\nMine.put(*lab.find())"),
+    "proxy": ("", "other.proxy.start = NEW"),
+    "copied attributes": ("", "mine = argparse.Namespace()\nmine.start = NEW\nother.copy(mine, lab.Clock)"),
+    "function that another module offers": ("", "other.restart()"),
+    "function of a module that no call needs": ("", "other.put(NEW)"),
+    "global that now holds another object": ("now = Clock.one", "lab.now.start = NEW\nlab.now = lab.Other"),
+    "global that a function rebinds": (
+        "now = Clock.one\ndef switch():\n global now\n now = Other",
+        "lab.now.start = NEW\nlab.switch()",
+    ),
+    "class without a hash": (
+        "class Meta(type):\n def __eq__(cls, other): return cls is other\nclass Odd(metaclass=Meta): start = 0",
+        "lab.Odd.start = 1\nlab.start = NEW",
+    ),
+    "method of another base": (
+        "class Base:\n def reset(self): Clock.one.start = NEW\nclass Mixin:\n def go(self): self.reset()\n"
+        "class Both(Mixin, Base): pass",
+        "lab.Both().go()",
+    ),
+}  # fmt: skip
 STARTS = """
 import time
 start = time.time()
 def restart():
     global start
     start = time.time()
-class Base:
-    def reset(self): self.start = time.time()
-class Mixin:
-    def prepare(self): self.reset()
-class Clock(Mixin, Base):
+class Other: pass
+class Clock:
     def __init__(self): self.start = time.time()
-clock = Clock()
-def choose(is_other):
-    each = Mixin if is_other else clock
-    each.start = 1e9 + 0.123456
-def look(): return start, clock.start
+Clock.one = Clock()
+def find(): return [Clock.one]
+def look(): return start, Clock.one.start
 """
 OTHER = """
 import lab
@@ -92,14 +107,68 @@ class Proxy:
     def __setattr__(self, name, value): vars(lab)[name] = value
 proxy = Proxy()
 def put(value): lab.start = value
-def copy(one, other): vars(other).update(vars(one))
+def copy(one, other): vars(other.one).update(vars(one))
 """
 
 
 @pytest.mark.parametrize("case", RELATED)
 def test_an_assignment_arrives_although_the_code_does_not_name_its_object(tmp_path, case):
-    (tmp_path / "lab.py").write_text(STARTS)
+    module, lines = (text.replace("NEW", "1e9 + 0.123456") for text in RELATED[case])
+    (tmp_path / "lab.py").write_text(STARTS + module)
     (tmp_path / "other.py").write_text(OTHER)
     start = "import argparse, lab, other, tasksprint\nfirst = lab.look()\n"
     check = "print([one == now for one, old, now in zip(found, first, lab.look()) if now != old])"
-    assert script(tmp_path, f"{start}{RELATED[case]}{ENDING}{check}").stdout == "[True]\n"
+    assert script(tmp_path, f"{start}{lines}{ENDING}{check}").stdout == "[True]\n"
+
+
+LAZY = """
+import sqlite3, tasksprint
+link = None
+def connect():
+    global link
+    if link is None: link = sqlite3.connect(":memory:")
+    return link.execute("select 1").fetchone()
+def unrelated(size):
+    link = 2 * size
+    return link
+class Peer:
+    def __init__(self, link): self.link = link
+connect()
+with tasksprint.Executor(1) as ex:
+    print(ex.submit(connect).result())
+"""
+
+
+def test_a_worker_opens_the_scripts_lazy_connection_although_other_code_assigns_its_name(tmp_path):
+    assert script(tmp_path, LAZY).stdout == "(1,)\n"
+
+
+STORE = """
+import sqlite3
+cache = {}
+class Store:
+    def __init__(self): self.link = None
+    def get(self, name):
+        if self.link is None: self.link = sqlite3.connect(":memory:")
+        return self.link
+store = Store()
+def look(name=":memory:"):
+    if name not in cache: cache[name] = sqlite3.connect(name)
+    return cache[name] is not store.get(name)
+"""
+
+
+def test_a_modules_lazy_connections_cause_no_warning_although_other_code_uses_their_names(tmp_path):
+    (tmp_path / "lab.py").write_text(STORE)
+    (tmp_path / "other.py").write_text("cache = []\ndef fill(): cache.append(1)\nclass A:\n def f(self): self.cache()")
+    text = """
+        import lab, other, tasksprint
+        class Peer:
+            def __init__(self, link): self.link = link
+        def look(): return lab.look(), other.fill()
+        lab.look()
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(True, None)\n", "")

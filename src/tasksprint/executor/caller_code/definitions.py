@@ -92,7 +92,8 @@ class Subject:
     def find_lazy(self, code: ScriptCode) -> set[int]:
         """Set and return `lazy`, for the latest pickle."""
         for route, _, part in islice(walk(self.value), SEARCHED_OBJECTS) if self.unsendable and code.lazy else ():
-            is_lazy = id(part) in self.unsendable and (self.name.rpartition(".")[2], *route)[-1] in code.lazy
+            name = route[-1] if route else self.name.rpartition(".")[2] if "." in self.name else f"__main__.{self.name}"
+            is_lazy = id(part) in self.unsendable and name in code.lazy
             if is_lazy and not transient.state_of_handle(part):
                 self.lazy.add(id(part))
         return self.lazy

@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
+from inspect import CO_OPTIMIZED
 from itertools import islice
 from types import CodeType, FrameType, ModuleType
 from typing import Any
@@ -80,7 +81,8 @@ class ScriptCode:
     def lazy(self) -> set[Any]:
         """The globals and attributes that are None until a function fills them, and that no function uses otherwise.
 
-        A worker must get the same object, so the script must not choose one by an assignment or by an argument.
+        A global has "__main__." before its name. A worker must get the same object, so the script must not choose
+        one by an assignment or by an argument.
         """
         blank, chosen, fillers = set(), set(), defaultdict[Any, set[str]](set)
         functions = [code for code, (_, has_run) in self.own_codes.items() if not has_run]
@@ -88,15 +90,16 @@ class ScriptCode:
             tested = {each.path for each in effects.of(code) if each.action == effects.TESTS}
             for each in (each for each in effects.of(code) if each.action == ASSIGNS):
                 if each.arguments == (((None,),),):
-                    blank.add(each.path[-1])
+                    blank.add(_fields(code, each)[-1])
                 elif code not in functions or _uses_arguments(code, each):
-                    chosen.add(each.path[-1])
+                    chosen.add(_fields(code, each)[-1])
                 elif each.path in tested:
-                    fillers[each.path[-1]].add(code.co_name)
+                    fillers[_fields(code, each)[-1]].add(code.co_name)
 
         def is_safe(code: CodeType, name: Any) -> bool:
-            assigns = any(each.action == ASSIGNS and each.path[-1] == name for each in effects.of(code))
-            return assigns or name not in code.co_names or not fillers[name].isdisjoint(code.co_names)
+            uses = [each for each in effects.of(code) if name in _fields(code, each)]
+            assigns = any(each.action == ASSIGNS and _fields(code, each)[-1] == name for each in uses)
+            return assigns or not uses or type(name) is tuple or not fillers[name].isdisjoint(code.co_names)
 
         return {name for name in (blank & fillers.keys()) - chosen if all(is_safe(code, name) for code in functions)}
 
@@ -131,7 +134,7 @@ class ScriptCode:
             for before, step, after in zip(steps, steps[1:], steps[2:], strict=False):
                 is_key = after.opname == "BINARY_SUBSCR" or (after.opname, after.argrepr) == ("BINARY_OP", "[]")
                 if step.opname == "LOAD_CONST" and type(step.argval) is str:
-                    (keys if is_key or before.argval == "get" else others).add(step.argval)
+                    (keys if is_key or before.argval in ("get", "__annotations__") else others).add(step.argval)
         tuples = (each for code in self.own_codes for each in code.co_consts if type(each) is tuple)
         return _strings_in(self.own_codes) - keys.difference(others, *tuples)
 
@@ -168,6 +171,15 @@ class ScriptCode:
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
+
+
+def _fields(code: CodeType, effect: Effect) -> effects.Path:
+    """Return an effect's path, with None for a local variable, and with "__main__." before a global."""
+    is_in_class = not code.co_flags & CO_OPTIMIZED and code.co_name != "<module>"
+    variable, *steps = effect.path
+    if is_in_class and effect.action == ASSIGNS and not steps:
+        return effect.path
+    return None if variable in effects.local_variables(code) else f"__main__.{variable}", *steps
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
+from types import CodeType
 from typing import Any
 
 from tasksprint.executor.caller_code.script_code import ScriptCode
@@ -10,7 +11,7 @@ from tasksprint.worker.caller_code.object_graph import Uses
 from tasksprint.worker.caller_code.owners import Owner, mentions, of_global, references
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, Effect, Path
 
 _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 
@@ -18,42 +19,49 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
     found: list[dict[Any, set[Owner]]] = [{} for _ in Uses._fields]
-    written, mentioned, in_functions, called, exposed, stored = found
+    written, mentioned, in_functions, called, exposed, given, stored = found
 
     def add(target: dict[Any, set[Owner]], used: Iterable[tuple[Any, Owner]]) -> None:
         for name, owner in used:
             target.setdefault(name, set()).add(of_global(owner[0], name, modules) if len(owner) == 1 else owner)
 
-    unknown = dict.fromkeys(bytecode.stored_repeatedly(script.own_codes))  # These may have held other objects.
-    scopes = {id(scope): scope for scope, _ in script.own_codes.values()}
-    scopes = {key: scope | unknown for key, scope in scopes.items()}
+    def expose(code: Code, effect: Effect) -> None:
+        if effect.action not in (effects.READS, effects.IMPORTS) and effect.path not in _ONLY_READING:
+            for path in (effect.path, *(each for each in effect.arguments if isinstance(each[0], str))):
+                add(exposed, references(code, path, names))
+                add(given, _at_end(code, path, names))
+
+    rebound = bytecode.stored_repeatedly({*script.own_codes, *script.reached})
+    stores = (it.path for each in script.reached for it in effects.of(each) if it.action == ASSIGNS)
+    rebound.update(script.written, (path[-1] for path in stores if path[1:]))
     for each, (scope, has_run) in script.own_codes.items():
-        code = Code(each, scopes[id(scope)])
+        if _is_generated(each, scope):
+            continue
+        code = Code(each, scope, is_rebound=rebound.__contains__)
         used = list(mentions(code, set(each.co_names).intersection(names)))
         add(mentioned, used)
         add(in_functions, () if has_run else used)
         for effect in code.effects:
             action, path = effect[:2]
-            add(written, _assigned(code, effect, names))
+            add(written, _at_end(code, path, names) if action == ASSIGNS and path[1:] else ())
             if path[1:] and (action == effects.DROPS or (action == effects.CALLS and has_run)):
                 add(called, references(code, path[:-1], names))
             if effect.is_for_effect or action == ASSIGNS:  # The function may have run, as a command of click does.
-                add(exposed, _exposed(code, effect, names))
-    for each, scope in script.reached.items():
-        code = Code(each, scopes.get(id(scope), scope))
+                expose(code, effect)
+    for each, scope in (it for it in script.reached.items() if not _is_generated(*it)):
+        code = Code(each, scope, is_rebound=rebound.__contains__)
         for effect in code.effects:
-            add(exposed, _exposed(code, effect, names))
-            if not each.co_name.endswith("__") and effect.path[0] not in each.co_varnames[: each.co_argcount]:
-                add(stored, (it for it in _assigned(code, effect, names) if it[1]))
+            expose(code, effect)
+            is_field = effect.action == ASSIGNS and effect.path[1:] and not each.co_name.endswith("__")
+            if is_field and effect.path[0] not in each.co_varnames[: each.co_argcount]:
+                add(stored, (it for it in _at_end(code, effect.path, names) if it[1]))
     return Uses(*found)
 
 
-def _assigned(code: Code, effect: Effect, names: Collection[Any]) -> list[tuple[Any, Owner]]:
-    is_field = effect.action == ASSIGNS and effect.path[1:] and effects.name_of(effect.path[-1]) in names
-    return list(references(code, effect.path, names))[-1:] if is_field else []
+def _is_generated(function: CodeType, scope: dict[str, Any]) -> bool:
+    """Return whether a function is a method that `dataclass` or the like has made. It uses only its own instances."""
+    return function.co_name.endswith("__") and function.co_qualname.partition(".")[0] not in scope
 
 
-def _exposed(code: Code, effect: Effect, names: Collection[Any]) -> Iterator[tuple[Any, Owner]]:
-    if effect.action not in (effects.READS, effects.IMPORTS) and effect.path not in _ONLY_READING:
-        for path in (effect.path, *(each for each in effect.arguments if isinstance(each[0], str))):
-            yield from references(code, path, names)
+def _at_end(code: Code, path: Path, names: Collection[Any]) -> list[tuple[Any, Owner]]:
+    return list(references(code, path, names))[-1:] if not path[1:] or effects.name_of(path[-1]) in names else []

@@ -583,9 +583,8 @@ class ModuleState:
     # --- Values that belong to this process ---
 
     def _is_memo(self, number: int) -> bool:
-        (root, steps), is_dict = self._records.path(number), issubclass(type(self._objects[number]), dict)
-        module = self._records[root].content[0] if self._records[root].kind == graph.ROOT else ""
-        return is_dict and bool(steps) and is_memo(self._own_values.changes, (module, *steps))
+        changes, is_dict = self._own_values.changes, issubclass(type(self._objects[number]), dict)
+        return is_dict and self._records[number].parent >= 0 and is_memo(changes, changes.route_of(number))
 
     def _left_to_worker(self, number: int) -> set[str]:
         def is_sendable(part: int) -> bool:

@@ -91,6 +91,7 @@ class Uses(NamedTuple):
     in_functions: Names = {}
     called: Names = {}  # Those on the way to a method that it calls now, or for an effect.
     exposed: Names = {}  # Those of what the running code, or a function that it calls, may change or hand on.
+    given: Names = {}  # Those of them that it hands on whole.
     stored: Names = {}  # Those that such a function assigns in a known object. A worker may not have its module.
 
 

@@ -104,7 +104,8 @@ def left_to_worker(changes: PossibleChanges, number: int, holder: Any, is_sendab
         route = module, *function.co_qualname.split(".")
         is_lazy = returns or changes.is_used(route)
         named = {it for it in results if not is_module or f"{module}.{it}" in intent.qualified}
-        is_changed = named & intent.written or (is_module and named - intent.in_functions)
+        is_changed = any(changes.is_among((*changes.route_of(number), it), records.uses.written) for it in named)
+        is_changed |= bool(is_module and named - intent.in_functions)
         has_input = changes.is_among(route, records.uses.mentioned) and any(each.path[0] in parameters for each in body)
         if is_lazy and not is_changed and not has_input:
             left |= results

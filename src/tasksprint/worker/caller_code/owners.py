@@ -7,23 +7,25 @@ class are not told apart, because a variable may have held another when the code
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from inspect import getattr_static
 from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code.resolved_paths import Code, Instance, objects_on
-from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.effects import Path
 
 Owner = tuple[str, ...]
 Names = Mapping[Any, Collection[Owner]]  # The names and keys that some code uses, and the owner of each use.
+_NEW = object()  # Stands for a dict that the function has just made, and that no module has yet.
 
 
 def of_object(value: Any) -> Owner:
     """Return the owner of the fields of an instance or a class."""
     kind: type = value if issubclass(type(value), type) else type(value)
-    is_known = value is not layout.MISSING and layout.is_open(kind)
+    is_known = value is not layout.MISSING and isinstance(kind, Hashable) and layout.is_open(kind)
     return tuple(f"{each.__module__}:{each.__qualname__}" for each in kind.__mro__) if is_known else ()
 
 
@@ -44,15 +46,17 @@ def route_to(function: Code) -> layout.Route:
 
 def references(code: Code, path: Path, names: Container[Any]) -> Iterator[tuple[Any, Owner]]:
     """Yield the name and the owner of each global, attribute and key on a path that is among `names`."""
-    if (first := code.definition(path[0])) and first.action == effects.IMPORTS:
+    if (first := code.definitions.get(path[0])) and first.action == effects.IMPORTS:
         module, _, name = first.path[0].rpartition(".")
         yield from [(name, (module,) if module in sys.modules or not module else ())] * (name in names)
     if path[0] in names and path[0] not in effects.local_variables(code.code):
         yield path[0], (str(code.scope.get("__name__")),)
     for at, step in enumerate(path[1:], 1):
         if (name := effects.name_of(step)) in names:
-            is_certain = bytecode.attributes_of_choices(code.code).isdisjoint(path[1 : at + 1])
-            yield name, _owner(_holder(code, path[:at], is_key=type(step) is tuple), step) if is_certain else ()
+            owner: Owner = ()
+            with suppress(Exception):  # A proxy or a metaclass may raise anything when it is inspected.
+                owner = _owner(_holder(code, path[:at], step), step)
+            yield name, owner
 
 
 def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
@@ -62,25 +66,38 @@ def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
     return found + [(name, ()) for name in names.difference(name for name, _ in found)]
 
 
-def _holder(code: Code, path: Path, *, is_key: bool) -> Any:
-    """Return the object at the end of a path, or one of its class, or None if that is not certain."""
-    function, variable, (_, first, *_) = code.code, path[0], (found := code.objects_on(path))
-    if variable in effects.local_variables(function):
+def _holder(code: Code, path: Path, step: Any) -> Any:
+    """Return the object in which a step after a path is taken, or one of its class, or None if that is not certain."""
+    function, variable, is_local = code.code, path[0], path[0] in effects.local_variables(code.code)
+    if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])) or code.of_choices & {*path[1:], step}:
+        return None
+    if is_local:
         stores = [each for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))]
         if len(stores) + (variable in effects.parameters_behind(function, [variable])) != 1:
             return None
         if not stores:
-            *_, kind, method = objects_on(route_to(code)[1:], code.scope)
-            is_self = issubclass(type(kind), type) and type(method) is not staticmethod
-            return Instance(kind) if is_self and path == function.co_varnames[:1] else None
-        is_imported = (definition := code.definition(variable)) and definition.action == effects.IMPORTS
-        if not is_imported and type(first) is not Instance:
-            return {} if is_key and not path[1:] and stores[0].arguments == (("",),) else None
+            return _self_of(code) if path == function.co_varnames[:1] else None
+        is_imported = (first := code.definitions.get(variable)) and first.action == effects.IMPORTS
+        value = stores[0].arguments[0] if stores[0].arguments else ()
+        if not is_imported and value[-1:] != (effects.RESULT,):
+            return _NEW if type(step) is tuple and not path[1:] and value == ("",) else None
+    found = code.objects_on(path)
     # The attributes of a new instance need not be those of its class.
-    return None if Instance in map(type, found[:-1]) else found[-1]
+    return None if any(type(each) is Instance for each in found[:-1]) else found[-1]
+
+
+def _self_of(code: Code) -> Instance | None:
+    """Return what the first argument of a function is, if that is a method."""
+    route = route_to(code)[1:]
+    if route[0] not in code.scope:  # Its module is not imported yet.
+        return Instance(object) if route[1:] and "<locals>" not in route else None
+    *_, kind, method = objects_on(route, code.scope)
+    return Instance(kind) if issubclass(type(kind), type) and type(method) is not staticmethod else None
 
 
 def _owner(holder: Any, step: Any) -> Owner:
+    if holder is None or holder is _NEW:
+        return () if holder is None else ("",)
     if type(holder) is ModuleType:
         return (holder.__name__,) if step in vars(holder) else ()
     kind: type = holder.kind if type(holder) is Instance else type(holder)
@@ -89,7 +106,7 @@ def _owner(holder: Any, step: Any) -> Owner:
     is_namespace = type(holder) is dict and "__name__" in holder  # It may be the result of `globals()`.
     if is_proxy or is_namespace or type(getattr_static(kind, str(step), None)) is property:
         return ()
-    if type(holder) is not Instance or not layout.is_open(kind):
+    if type(holder) is not Instance or kind is object or not layout.is_open(kind):
         return of_object(kind if type(holder) is Instance else holder)
     kinds = [kind]
     for each in kinds:  # A method of a mixin may use what another base of its instance defines.

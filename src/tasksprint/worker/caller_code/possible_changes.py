@@ -15,7 +15,7 @@ from tasksprint.worker.caller_code.object_graph import KEEP
 from tasksprint.worker.caller_code.owners import Names, Owner
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import effects, layout
+from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.layout import Route, Step
 
 
@@ -67,17 +67,26 @@ class PossibleChanges:
     def _owner(self, route: Route) -> Owner:
         module, records = str(route[0]), self.records
         if len(route) != 2:
-            return owners.of_object(layout.follow(sys.modules.get(module), route[1:-1]))
+            return owners.of_object(self._value_at(route[:-1]))
         # After `from module import name`, two modules have the same value, here or in the script.
         items = {name: records[roots[0]].fields.get(route[1], KEEP) for name, roots in records.roots.items()}
         same = (name for name, each in items.items() if each == items.get(module) != KEEP)
         return *owners.of_global(module, route[1], self.code.modules), *same
 
+    def _value_at(self, route: Route) -> Any:
+        return layout.follow(sys.modules.get(str(route[0])), route[1:])
+
+    def route_of(self, number: int) -> Route:
+        root, steps = self.records.path(number)
+        return self.records[root].content[0] if self.records[root].kind == graph.ROOT else "", *steps
+
     def users(self, route: Route) -> Iterator[Code]:
         """Yield the functions of the modules that may use a field."""
         name = effects.name_of(route[-1])
         for each in (it for it in self.functions_with(name) if name in it.code.co_names):
-            if each.scope["__name__"] not in sys.modules or self.is_meant(route, owners.mentions(each, {name})):
+            # A module that is not imported yet may take a function from another.
+            is_unknown = each.scope["__name__"] not in sys.modules and callable(self._value_at(route))
+            if is_unknown or self.is_meant(route, owners.mentions(each, {name})):
                 yield each
 
     def is_used(self, route: Route) -> bool:
@@ -86,7 +95,11 @@ class PossibleChanges:
 
     def functions_with(self, name: object) -> Iterator[Code]:
         for module, each in self.code.functions_with(name):
-            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module})
+            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
+
+    def _is_rebound(self, name: Any) -> bool:
+        is_global = any(name in bytecode.globals_assigned(each) for _, each in self.code.functions_with(name))
+        return is_global or name in self.records.uses.written
 
     def _is_in_use(self, function: Route) -> bool:
         return self.is_among(function, self.records.uses.mentioned) or any(self.users(function))
@@ -101,10 +114,10 @@ class PossibleChanges:
         uses, top = self.records.uses, field.top_route
         if self.is_among(field.full_route, uses.written) or self.is_among(top, uses.written):
             return True
-        is_inside = len(field.route) > 1
-        return field.name in uses.written and (
-            (is_inside and self.is_among(top, uses.exposed)) or self.may_be_changed(field)
-        )
+        if field.name not in uses.written:
+            return False
+        is_given = len(field.route) > 1 and any(self.is_among(top, each) for each in (uses.given, uses.called))
+        return is_given or self.may_be_changed(field)
 
     def may_be_changed(self, field: Difference) -> bool:
         is_passed = field.route[0] in self.records.snapshot.intent.passed
@@ -178,13 +191,17 @@ class PossibleChanges:
 
     def _assigns(self, function: Code, effect: effects.Effect, route: Route, by_name: bool) -> bool:
         (*holder, last), top, name = effect.path, route[1], effects.name_of(route[-1])
+        # The function may copy what it assigns in another object, or reach the global through a variable.
+        is_in_used_global = top != name and top in function.code.co_names
         if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
             is_global = last == top and top not in effects.local_variables(function.code)
             is_named = effects.name_of(last) == name if holder else is_global
             used = list(owners.references(function, effect.path, (top, name))) if is_named else []
-            return self.is_meant(route if holder else route[:2], used[-1:])
+            is_copied = is_named and is_in_used_global and bool(holder)
+            return is_copied or self.is_meant(route if holder else route[:2], used[-1:])
         if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
-            return name in effect.keywords
+            is_dynamic = not graph.DYNAMIC_ACCESS.isdisjoint(holder) or "globals" in holder
+            return name in effect.keywords and (is_dynamic or is_in_used_global)
         if by_name or effect.action not in (effects.ASSIGNS, effects.DROPS):
             return False
         # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import dis
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
 from inspect import CO_OPTIMIZED, getattr_static
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
@@ -17,28 +19,48 @@ from tasksprint.worker.pickling.module_locations import may_be_user_module
 _T = TypeVar("_T")
 
 
-class Code(NamedTuple):
+@dataclass
+class Code:
     """A code object with its globals, and with the values of some of its local variables."""
 
     code: CodeType
     scope: dict[str, Any]
-    bound: Mapping[str, Any] = {}
+    bound: Mapping[str, Any] = field(default_factory=dict)
+    # Whether a global or an attribute may have held another object while the code ran.
+    is_rebound: Callable[[Any], bool] = frozenset[Any]().__contains__
 
-    @property
+    # The hash of a code object covers all functions in it, so a lookup in a shared cache is slow for a long script.
+    @cached_property
     def effects(self) -> list[Effect]:
         return effects.of(self.code, self.scope.get("__package__") or "")
+
+    @cached_property
+    def definitions(self) -> dict[str, Effect]:
+        """The first import or assignment of each variable. None of them depends on itself."""
+        found, used = dict[str, Effect](), set[Any]()
+        for each in self.effects:
+            if each.action == effects.IMPORTS:
+                found.setdefault(each.path[1], each)
+            elif each.action == effects.ASSIGNS and each.arguments and not each.path[1:] and each.path[0] not in found:
+                used.add(each.arguments[0][0])
+                if each.path[0] not in used and isinstance(each.arguments[0][0], str):
+                    found[each.path[0]] = each
+        return found
+
+    @cached_property
+    def of_choices(self) -> frozenset[str]:
+        """The `c` of each `(a or b).c`. Its path has only one of the alternatives."""
+        steps = (it for it in dis.get_instructions(self.code) if it.is_jump_target)
+        return frozenset(it.argval for it in steps if it.opname.endswith(("_ATTR", "_METHOD")))
 
     def objects_on(self, path: Path) -> list[Any]:
         """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
         if path[0] not in effects.local_variables(self.code):
             return objects_on(path, self.scope)
         value = self.bound.get(path[0])
-        if value is None and (first := self.definition(path[0])):
+        if value is None and (first := self.definitions.get(path[0])):
             value = _imported(*first.path) if first.action == effects.IMPORTS else self.value_of(first.arguments[0])
         return _along(path, [None, value])
-
-    def definition(self, variable: Any) -> Effect | None:
-        return _definitions(self.code, self.scope.get("__package__") or "").get(variable)
 
     def value_of(self, path: Path) -> Any:
         return self.objects_on(path)[-1]
@@ -82,20 +104,6 @@ def _along(path: Path, found: list[Any]) -> list[Any]:
 
 def _class_or(value: Any) -> Any:
     return value.kind if type(value) is Instance else value
-
-
-@lru_cache(4_096)
-def _definitions(code: CodeType, package: str) -> dict[str, Effect]:
-    """Return the first import or assignment of each variable. None of them depends on itself."""
-    found, used = dict[str, Effect](), set[Any]()
-    for each in effects.of(code, package):
-        if each.action == effects.IMPORTS:
-            found.setdefault(each.path[1], each)
-        elif each.action == effects.ASSIGNS and each.arguments and not each.path[1:] and each.path[0] not in found:
-            used.add(each.arguments[0][0])
-            if each.path[0] not in used and isinstance(each.arguments[0][0], str):
-                found[each.path[0]] = each
-    return found
 
 
 def _imported(name: str, variable: str) -> Any:

@@ -109,20 +109,12 @@ def direct_imports(code: CodeType, package: str) -> frozenset[str]:
 def stored_repeatedly(codes: Iterable[CodeType]) -> set[str]:
     """Return the globals that some code assigns in a function, in a loop, or in more than one place."""
     counts = Counter[str]()
-    for code in codes:
+    for code in (it for it in codes if it.co_name == "<module>" or dis.opmap["STORE_GLOBAL"] in it.co_code[::2]):
         steps = steps_of(code)
         loops = [range(step.argval, step.offset) for step in steps if "JUMP_BACKWARD" in step.opname]
-        stores = (it for it in steps if it.opname == "STORE_NAME" and code.co_name == "<module>")
-        for step in (*stores, *(it for it in steps if it.opname in _ASSIGNS)):
+        for step in (it for it in steps if it.opname in ("STORE_NAME", *_ASSIGNS)):
             counts[step.argval] += 1 + (step.opname in _ASSIGNS or any(step.offset in each for each in loops))
     return {name for name, count in counts.items() if count > 1}
-
-
-@lru_cache(_CACHED)
-def attributes_of_choices(code: CodeType) -> frozenset[str]:
-    """Return the `c` of each `(a or b).c`. The paths in `effects` have only one of the alternatives."""
-    steps = (it for it in dis.get_instructions(code) if it.is_jump_target)
-    return frozenset(it.argval for it in steps if it.opname.endswith(("_ATTR", "_METHOD")))
 
 
 def has_loop(code: CodeType) -> bool:
