@@ -38,7 +38,7 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
         if _is_generated(each, scope):
             continue
         code = Code(each, scope, is_rebound=rebound.__contains__)
-        used = list(mentions(code, set(each.co_names).intersection(names)))
+        used = mentions(code, set(each.co_names).intersection(names))
         add(mentioned, used)
         add(in_functions, () if has_run else used)
         for effect in code.effects:

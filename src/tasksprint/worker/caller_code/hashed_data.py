@@ -25,12 +25,13 @@ class HashedData:
     """`imported` returns the fields of a fresh import under this worker's conditions."""
 
     def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints]) -> None:
-        self._changes, self._imported, self._records, self._code = changes, imported, changes.records, changes.code
+        self._changes, self._imported, self._users = changes, imported, changes.users
+        self._records, self._code = changes.records, changes.code
 
     def is_workers(self, top: Route) -> bool:
         if not (found := self._hashing(top)) or any(top in each.results for each in found):
             return bool(found)
-        is_read = self._changes.is_among(top, self._records.uses.exposed)
+        is_read = self._users.is_among(top, self._records.uses.exposed)
         return not self._may_be_changed(top) and (not is_read or self._is_looked_up(top))
 
     def is_in_conflict(self, top: Route) -> bool:
@@ -45,14 +46,14 @@ class HashedData:
         return [each for each in used if any(each.span[0] <= it < each.span[1] for it in calls)]
 
     def _may_be_changed(self, top: Route) -> bool:
-        return self._changes.is_among(top, self._records.uses.called) or self._changes.may_assign_in(top)
+        return self._users.is_among(top, self._records.uses.called) or self._changes.may_assign_in(top)
 
     def _is_looked_up(self, top: Route) -> bool:
         """Return whether a function or method uses both a global and `hash`, and changes nothing."""
-        changes, kind = self._changes, type(layout.global_at(str(top[0]), str(top[1])))
-        hashing = [it for it in changes.functions_with("hash") if bytecode.uses_hash(it.code) and _only_reads(it.code)]
-        callers = {it.code for each in hashing for it in (each, *changes.users(owners.route_to(each)))}
-        is_looked_up = any(each.code in callers and _only_reads(each.code) for each in changes.users(top))
+        users, kind = self._users, type(layout.global_at(str(top[0]), str(top[1])))
+        hashing = [it for it in users.functions_with("hash") if bytecode.uses_hash(it.code) and _only_reads(it.code)]
+        callers = {it.code for each in hashing for it in (each, *users.functions(owners.route_to(each)))}
+        is_looked_up = any(each.code in callers and _only_reads(each.code) for each in users.functions(top))
         return is_looked_up or any(each.code.co_qualname.startswith(f"{kind.__qualname__}.") for each in hashing)
 
 

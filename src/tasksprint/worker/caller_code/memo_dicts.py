@@ -5,19 +5,19 @@ from __future__ import annotations
 from itertools import pairwise
 from types import CodeType
 
+from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.one_time_setups import CONTAINER_METHODS
-from tasksprint.worker.caller_code.possible_changes import PossibleChanges
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import Route
 
 
-def is_memo(changes: PossibleChanges, route: Route) -> bool:
+def is_memo(users: FieldUsers, route: Route) -> bool:
     """Return whether the functions that use a global or an attribute only memoize in it, and the script leaves it."""
-    if changes.is_among(route, changes.records.uses.mentioned):
+    if users.is_among(route, users.records.uses.mentioned):
         return False
-    name, users = route[-1], (each.code for each in changes.users(route))
-    fillers = [each for each in users if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
+    name, functions = route[-1], (each.code for each in users.functions(route))
+    fillers = [each for each in functions if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
     return bool(fillers) and all(_memoizes(each, name) for each in fillers)
 
 

@@ -583,8 +583,8 @@ class ModuleState:
     # --- Values that belong to this process ---
 
     def _is_memo(self, number: int) -> bool:
-        changes, is_dict = self._own_values.changes, issubclass(type(self._objects[number]), dict)
-        return is_dict and self._records[number].parent >= 0 and is_memo(changes, changes.route_of(number))
+        users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
+        return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
 
     def _left_to_worker(self, number: int) -> set[str]:
         def is_sendable(part: int) -> bool:
@@ -593,7 +593,7 @@ class ModuleState:
 
         if self._records[number].kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
             return set()
-        return one_time_setups.left_to_worker(self._own_values.changes, number, self._objects[number], is_sendable)
+        return one_time_setups.left_to_worker(self._own_values.users, number, self._objects[number], is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

@@ -18,7 +18,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.possible_changes import PossibleChanges
+from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.pickling import bytecode, effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, RETURNS, TESTS, Effect
 
@@ -73,9 +73,9 @@ def _part(value: Any, step: Any) -> Any:
     return getattr_static(value, step, None) if isinstance(step, str) else None
 
 
-def left_to_worker(changes: PossibleChanges, number: int, holder: Any, is_sendable: Callable[[int], bool]) -> set[str]:
+def left_to_worker(users: FieldUsers, number: int, holder: Any, is_sendable: Callable[[int], bool]) -> set[str]:
     """Return the fields of a module or instance that a setup has filled in the script, and will fill in this worker."""
-    records, code, is_module = changes.records, changes.code, _is_module(holder)
+    records, code, is_module = users.records, users.code, _is_module(holder)
     if (module := holder.__name__ if is_module else type(holder).__module__) not in code.modules:
         return set()
     own, intent, left = layout.fields_of(holder), records.snapshot.intent, set[str]()
@@ -102,11 +102,11 @@ def left_to_worker(changes: PossibleChanges, number: int, holder: Any, is_sendab
         parameters = function.co_varnames[not is_module : function.co_argcount + function.co_kwonlyargcount]
         returns = any(each.action == RETURNS and each.path != ((None,),) for each in effects.of(function))
         route = module, *function.co_qualname.split(".")
-        is_lazy = returns or changes.is_used(route)
+        is_lazy = returns or users.is_used(route)
         named = {it for it in results if not is_module or f"{module}.{it}" in intent.qualified}
-        is_changed = any(changes.is_among((*changes.route_of(number), it), records.uses.written) for it in named)
+        is_changed = any(users.is_among((*users.route_of(number), it), records.uses.written) for it in named)
         is_changed |= bool(is_module and named - intent.in_functions)
-        has_input = changes.is_among(route, records.uses.mentioned) and any(each.path[0] in parameters for each in body)
+        has_input = users.is_among(route, records.uses.mentioned) and any(each.path[0] in parameters for each in body)
         if is_lazy and not is_changed and not has_input:
             left |= results
         elif has_others or (flag == name and is_lazy and results):

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
-from functools import lru_cache, partial
+from collections.abc import Iterator
+from functools import lru_cache
 from inspect import CO_VARKEYWORDS
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import owners
-from tasksprint.worker.caller_code.object_graph import KEEP
-from tasksprint.worker.caller_code.owners import Names, Owner
+from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.layout import Route, Step
 
 
@@ -47,64 +46,8 @@ class Difference(NamedTuple):
 
 
 class PossibleChanges:
-    """A route leads to a field. It starts with the name of a module."""
-
     def __init__(self, records: graph.Records, code: UserCode) -> None:
-        self.records, self.code = records, code
-
-    # --- Which code means a field ---
-
-    def is_among(self, route: Route, names: Names) -> bool:
-        """Return whether a field may be one of those that the script uses in some way (`Records.uses`)."""
-        name = effects.name_of(route[-1])
-        return self.is_meant(route, ((name, owner) for owner in names.get(name, ())))
-
-    def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]]) -> bool:
-        """Return whether a field may be one of some names, each with its owner."""
-        found = {owner for name, owner in used if name == effects.name_of(route[-1])}
-        return bool(found) and any(map(partial(owners.are_related, self._owner(route)), found))
-
-    def _owner(self, route: Route) -> Owner:
-        module, records = str(route[0]), self.records
-        if len(route) != 2:
-            return owners.of_object(self._value_at(route[:-1]))
-        # After `from module import name`, two modules have the same value, here or in the script.
-        items = {name: records[roots[0]].fields.get(route[1], KEEP) for name, roots in records.roots.items()}
-        same = (name for name, each in items.items() if each == items.get(module) != KEEP)
-        return *owners.of_global(module, route[1], self.code.modules), *same
-
-    def _value_at(self, route: Route) -> Any:
-        return layout.follow(sys.modules.get(str(route[0])), route[1:])
-
-    def route_of(self, number: int) -> Route:
-        root, steps = self.records.path(number)
-        return self.records[root].content[0] if self.records[root].kind == graph.ROOT else "", *steps
-
-    def users(self, route: Route) -> Iterator[Code]:
-        """Yield the functions of the modules that may use a field."""
-        name = effects.name_of(route[-1])
-        for each in (it for it in self.functions_with(name) if name in it.code.co_names):
-            # A module that is not imported yet may take a function from another.
-            is_unknown = each.scope["__name__"] not in sys.modules and callable(self._value_at(route))
-            if is_unknown or self.is_meant(route, owners.mentions(each, {name})):
-                yield each
-
-    def is_used(self, route: Route) -> bool:
-        """Return whether a function of the script or of a module may use a field."""
-        return self.is_among(route, self.records.uses.in_functions) or any(self.users(route))
-
-    def functions_with(self, name: object) -> Iterator[Code]:
-        for module, each in self.code.functions_with(name):
-            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
-
-    def _is_rebound(self, name: Any) -> bool:
-        is_global = any(name in bytecode.globals_assigned(each) for _, each in self.code.functions_with(name))
-        return is_global or name in self.records.uses.written
-
-    def _is_in_use(self, function: Route) -> bool:
-        return self.is_among(function, self.records.uses.mentioned) or any(self.users(function))
-
-    # --- What that code may do ---
+        self.records, self.code, self.users = records, code, FieldUsers(records, code)
 
     def is_written(self, field: Difference) -> bool:
         """Return whether the script assigns a field or its global.
@@ -112,11 +55,11 @@ class PossibleChanges:
         It may assign the name in another object, and copy that with a line such as `vars(one).update(vars(other))`.
         """
         uses, top = self.records.uses, field.top_route
-        if self.is_among(field.full_route, uses.written) or self.is_among(top, uses.written):
+        if self.users.is_among(field.full_route, uses.written) or self.users.is_among(top, uses.written):
             return True
         if field.name not in uses.written:
             return False
-        is_given = len(field.route) > 1 and any(self.is_among(top, each) for each in (uses.given, uses.called))
+        is_given = len(field.route) > 1 and any(self.users.is_among(top, each) for each in (uses.given, uses.called))
         return is_given or self.may_be_changed(field)
 
     def may_be_changed(self, field: Difference) -> bool:
@@ -137,7 +80,7 @@ class PossibleChanges:
             for name, function in layout.fields_of(module).items()
             if type(function) is FunctionType
             for variable, each in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-            if each is cell and self._is_in_use((field.route[0], name))
+            if each is cell and self.users.is_in_use((field.route[0], name))
             for effect in effects.of(function.__code__)
         )
 
@@ -145,7 +88,7 @@ class PossibleChanges:
         """Return whether the script names an object through which a method could change the field."""
         is_constant = len(field.route) == 1 and not layout.has_identity(type(field.own))
         routes = field.top_route, field.full_route
-        return not is_constant and any(self.is_among(each, self.records.uses.mentioned) for each in routes)
+        return not is_constant and any(self.users.is_among(each, self.records.uses.mentioned) for each in routes)
 
     def has_setattr(self, field: Difference) -> bool:
         """Return whether the script names a method of the field's object that assigns computed attributes."""
@@ -155,7 +98,7 @@ class PossibleChanges:
             for word in graph.DYNAMIC_ACCESS
             for home, it in self.code.functions_with(word)
             if f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}"
-            if self.is_among((*field.route, it.co_name), self.records.uses.mentioned)
+            if self.users.is_among((*field.route, it.co_name), self.records.uses.mentioned)
         )
 
     def may_compute_name(self, field: Difference) -> bool:
@@ -170,7 +113,7 @@ class PossibleChanges:
         ) or self.code.is_used_by_a_function("setattr")
 
     def may_assign(self, route: Route, *, by_name: bool = False) -> bool:
-        is_stored = any(self.is_among(each, self.records.uses.stored) for each in (route, route[:2]))
+        is_stored = any(self.users.is_among(each, self.records.uses.stored) for each in (route, route[:2]))
         return is_stored or any(self._assigning(route, by_name=by_name))
 
     def may_assign_in(self, top: Route) -> bool:
@@ -182,11 +125,11 @@ class PossibleChanges:
         words = route[1], effects.name_of(route[-1]), "globals"
         return (
             (each.code, effect)
-            for each in (it for word in words for it in self.functions_with(word))
+            for each in (it for word in words for it in self.users.functions_with(word))
             if each.scope["__name__"] in sys.modules
             if not (each.code.co_name.endswith("__") and each.code.co_qualname != each.code.co_name)
             for effect in _without_aliases(each.code)
-            if self._assigns(each, effect, route, by_name) and self._is_in_use(owners.route_to(each))
+            if self._assigns(each, effect, route, by_name) and self.users.is_in_use(owners.route_to(each))
         )
 
     def _assigns(self, function: Code, effect: effects.Effect, route: Route, by_name: bool) -> bool:
@@ -198,7 +141,7 @@ class PossibleChanges:
             is_named = effects.name_of(last) == name if holder else is_global
             used = list(owners.references(function, effect.path, (top, name))) if is_named else []
             is_copied = is_named and is_in_used_global and bool(holder)
-            return is_copied or self.is_meant(route if holder else route[:2], used[-1:])
+            return is_copied or self.users.is_meant(route if holder else route[:2], used[-1:])
         if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
             is_dynamic = not graph.DYNAMIC_ACCESS.isdisjoint(holder) or "globals" in holder
             return name in effect.keywords and (is_dynamic or is_in_used_global)
@@ -206,7 +149,7 @@ class PossibleChanges:
             return False
         # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
         inside = owners.references(function, tuple(holder), [top]) if top in holder and top != name else ()
-        return "globals" in holder or self.is_meant(route[:2], inside)
+        return "globals" in holder or self.users.is_meant(route[:2], inside)
 
 
 @lru_cache(4_096)

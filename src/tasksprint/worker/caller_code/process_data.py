@@ -140,7 +140,7 @@ class ProcessData:
         self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
         if not is_tied:
             self._yielding |= copied
-        elif copied and any(any(self._changes.users(each)) for each in group):
+        elif copied and any(any(self._changes.users.functions(each)) for each in group):
             module, name = min(copied)
             reason = "it differs in each import, and a function of the script has imported the script's value"
             remedy = f"Pass it as an argument to the functions that must agree, or use {module}.{name} everywhere"
@@ -171,9 +171,9 @@ class ProcessData:
         if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
-        is_exposed = is_mutable and not layout.is_atom(value) and self._changes.is_among(top, uses.exposed)
+        is_exposed = is_mutable and not layout.is_atom(value) and self._changes.users.is_among(top, uses.exposed)
         may_be_changed = is_exposed or top[0] in intent.passed or self._changes.may_assign_in(top)
-        return self._changes.is_among(top, uses.written) or (may_be_changed and not self.is_hashed(top))
+        return self._changes.users.is_among(top, uses.written) or (may_be_changed and not self.is_hashed(top))
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""

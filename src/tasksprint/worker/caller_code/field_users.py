@@ -1,0 +1,73 @@
+"""Finds the code of the script and of its modules that may mean a field by its name (see `owners`)."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code import owners
+from tasksprint.worker.caller_code.owners import Names, Owner
+from tasksprint.worker.caller_code.resolved_paths import Code
+from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling.layout import Route
+
+
+class FieldUsers:
+    """A field is given by its route, which starts with the name of a module."""
+
+    def __init__(self, records: graph.Records, code: UserCode) -> None:
+        self.records, self.code = records, code
+
+    def is_among(self, route: Route, names: Names) -> bool:
+        """Return whether a field may be one of those that the script uses in some way (`Records.uses`)."""
+        name = effects.name_of(route[-1])
+        return self.is_meant(route, ((name, owner) for owner in names.get(name, ())))
+
+    def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]]) -> bool:
+        """Return whether a field may be one of some names, each with its owner."""
+        found = {owner for name, owner in used if name == effects.name_of(route[-1])}
+        return bool(found) and any(map(partial(owners.are_related, self._owner(route)), found))
+
+    def _owner(self, route: Route) -> Owner:
+        module, records = str(route[0]), self.records
+        if len(route) != 2:
+            return owners.of_object(self._value_at(route[:-1]))
+        # After `from module import name`, two modules have the same value, here or in the script.
+        items = {name: records[roots[0]].fields.get(route[1], graph.KEEP) for name, roots in records.roots.items()}
+        same = (name for name, each in items.items() if each == items.get(module) != graph.KEEP)
+        return *owners.of_global(module, route[1], self.code.modules), *same
+
+    def _value_at(self, route: Route) -> Any:
+        return layout.follow(sys.modules.get(str(route[0])), route[1:])
+
+    def route_of(self, number: int) -> Route:
+        root, steps = self.records.path(number)
+        return self.records[root].content[0] if self.records[root].kind == graph.ROOT else "", *steps
+
+    def functions(self, route: Route) -> Iterator[Code]:
+        """Yield the functions of the modules that may use a field."""
+        name = effects.name_of(route[-1])
+        for each in (it for it in self.functions_with(name) if name in it.code.co_names):
+            # A module that is not imported yet may take a function from another.
+            is_unknown = each.scope["__name__"] not in sys.modules and callable(self._value_at(route))
+            if is_unknown or self.is_meant(route, owners.mentions(each, {name})):
+                yield each
+
+    def is_used(self, route: Route) -> bool:
+        """Return whether a function of the script or of a module may use a field."""
+        return self.is_among(route, self.records.uses.in_functions) or any(self.functions(route))
+
+    def functions_with(self, name: object) -> Iterator[Code]:
+        for module, each in self.code.functions_with(name):
+            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
+
+    def _is_rebound(self, name: Any) -> bool:
+        is_global = any(name in bytecode.globals_assigned(each) for _, each in self.code.functions_with(name))
+        return is_global or name in self.records.uses.written
+
+    def is_in_use(self, function: Route) -> bool:
+        return self.is_among(function, self.records.uses.mentioned) or any(self.functions(function))
