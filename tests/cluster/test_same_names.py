@@ -69,6 +69,15 @@ RELATED = {
     "static method": ("", "class Mine:\n @staticmethod\n def put(self): self.start = NEW\nMine.put(*lab.find())"),
     "proxy": ("", "other.proxy.start = NEW"),
     "copied attributes": ("", "mine = argparse.Namespace()\nmine.start = NEW\nother.copy(mine, lab.Clock)"),
+    "copied fields of a dataclass": (
+        "",
+        "@dataclasses.dataclass\nclass Mine: start: float = NEW\nother.copy(Mine(), lab.Clock)",
+    ),
+    "attributes copied in a loop": (
+        "",
+        "class Mine: pass\nMine.start = NEW\n"
+        "for name in {*dir(Mine)} - {*dir(lab.Other)}: setattr(lab.Clock.one, name, getattr(Mine, name))",
+    ),
     "function that another module offers": ("", "other.restart()"),
     "function of a module that no call needs": ("", "other.put(NEW)"),
     "global that now holds another object": ("now = Clock.one", "lab.now.start = NEW\nlab.now = lab.Other"),
@@ -116,7 +125,7 @@ def test_an_assignment_arrives_although_the_code_does_not_name_its_object(tmp_pa
     module, lines = (text.replace("NEW", "1e9 + 0.123456") for text in RELATED[case])
     (tmp_path / "lab.py").write_text(STARTS + module)
     (tmp_path / "other.py").write_text(OTHER)
-    start = "import argparse, lab, other, tasksprint\nfirst = lab.look()\n"
+    start = "import argparse, dataclasses, lab, other, tasksprint\nfirst = lab.look()\n"
     check = "print([one == now for one, old, now in zip(found, first, lab.look()) if now != old])"
     assert script(tmp_path, f"{start}{lines}{ENDING}{check}").stdout == "[True]\n"
 

@@ -19,7 +19,7 @@ from tasksprint.worker.pickling.effects import Path
 
 Owner = tuple[str, ...]
 Names = Mapping[Any, Collection[Owner]]  # The names and keys that some code uses, and the owner of each use.
-_NEW = object()  # Stands for a dict that the function has just made, and that no module has yet.
+_NEW = object()  # Stands for a dict that the code has just made, and that no module has yet.
 
 
 def of_object(value: Any) -> Owner:
@@ -71,6 +71,8 @@ def _holder(code: Code, path: Path, step: Any) -> Any:
     function, variable, is_local = code.code, path[0], path[0] in effects.local_variables(code.code)
     if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])) or code.of_choices & {*path[1:], step}:
         return None
+    if path == ("__annotations__",):
+        return _NEW
     if is_local:
         stores = [each for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))]
         if len(stores) + (variable in effects.parameters_behind(function, [variable])) != 1:

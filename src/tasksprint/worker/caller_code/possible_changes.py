@@ -59,8 +59,9 @@ class PossibleChanges:
             return True
         if field.name not in uses.written:
             return False
-        is_given = len(field.route) > 1 and any(self.users.is_among(top, each) for each in (uses.given, uses.called))
-        return is_given or self.may_be_changed(field)
+        is_given = any(self.users.is_among(top, each) for each in (uses.given, uses.called))
+        is_given |= field.top in self.records.hints.computed
+        return (is_given and len(field.route) > 1) or self.may_be_changed(field)
 
     def may_be_changed(self, field: Difference) -> bool:
         is_passed = field.route[0] in self.records.snapshot.intent.passed

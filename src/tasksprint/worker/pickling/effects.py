@@ -211,8 +211,6 @@ class _Reader:
     def _store(self, kind: str, name: Any, values: list[_Value]) -> None:
         if kind == "ATTR":
             self._note(ASSIGNS, (*values[-1].path, name), values[:-1])
-        elif kind == "SUBSCR" and values[-2].path == ("__annotations__",):  # An annotation assigns no field.
-            self._note(READS, (), values[:-2])
         elif kind == "SUBSCR":
             self._note(ASSIGNS, self._item(*values[-2:]).path, [*values[:-2], values[-1]])
         elif kind == "SLICE":
