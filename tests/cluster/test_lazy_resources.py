@@ -48,6 +48,7 @@ LAZY = {
         def ask(): return Store.get().execute("select 1").fetchone()
     """,
 }
+ASK = "def ask(): return link().execute('select 1').fetchone()"
 NOT_LAZY = {
     "used without the function": "link()\ndef ask(): return LINK and LINK.execute('select 1').fetchone()",
     "filled by the script": "link().execute('create table rows(n)')\ndef ask(): return link().execute('select 1')",
@@ -70,6 +71,20 @@ def link(**options):
 link(path='other')
 def ask(): return link().execute('select 1').fetchone()
 """,
+    "assigned by a function": "def use():\n global LINK\n LINK = sqlite3.connect('other')\nuse()\n" + ASK,
+    "opened by another function": "def use():\n global LINK\n if not LINK: LINK = sqlite3.connect('b')\nuse()\n" + ASK,
+    "assigned through the namespace": "globals().update(LINK=sqlite3.connect('other'))\n" + ASK,
+    "assigned through the module": "import sys\nsys.modules[__name__].LINK = sqlite3.connect('other')\n" + ASK,
+    "configured by the script": "link().isolation_level = 'IMMEDIATE'\n" + ASK,
+    "with a temporary table": """
+def link():
+    global LINK
+    if LINK is None:
+        LINK = sqlite3.connect('default')
+    return LINK
+link().execute('create temp table rows(n)')
+"""
+    + ASK,
     "under another name": "OTHER = link()\ndef ask(): return link() and OTHER and OTHER.execute('select 1').fetchone()",
 }
 

@@ -10,22 +10,20 @@ from __future__ import annotations
 import ast
 import sys
 import threading
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from inspect import CO_OPTIMIZED
 from itertools import islice
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code import library_stores
+from tasksprint.executor.caller_code import lazy_fields, library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS
 from tasksprint.worker.pickling.layout import global_at
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
@@ -79,29 +77,8 @@ class ScriptCode:
 
     @cached_property
     def lazy(self) -> set[Any]:
-        """The globals and attributes that are None until a function fills them, and that no function uses otherwise.
-
-        A global has "__main__." before its name. A worker must get the same object, so the script must not choose
-        one by an assignment or by an argument.
-        """
-        blank, chosen, fillers = set(), set(), defaultdict[Any, set[str]](set)
         functions = [code for code, (_, has_run) in self.own_codes.items() if not has_run]
-        for code in self.own_codes:
-            tested = {each.path for each in effects.of(code) if each.action == effects.TESTS}
-            for each in (each for each in effects.of(code) if each.action == ASSIGNS):
-                if each.arguments == (((None,),),):
-                    blank.add(_fields(code, each)[-1])
-                elif code not in functions or _uses_arguments(code, each):
-                    chosen.add(_fields(code, each)[-1])
-                elif each.path in tested:
-                    fillers[_fields(code, each)[-1]].add(code.co_name)
-
-        def is_safe(code: CodeType, name: Any) -> bool:
-            uses = [each for each in effects.of(code) if name in _fields(code, each)]
-            assigns = any(each.action == ASSIGNS and _fields(code, each)[-1] == name for each in uses)
-            return assigns or not uses or type(name) is tuple or not fillers[name].isdisjoint(code.co_names)
-
-        return {name for name in (blank & fillers.keys()) - chosen if all(is_safe(code, name) for code in functions)}
+        return lazy_fields.find(self.own_codes, functions, [code for code in self.own_codes if code in self.reached])
 
     @cached_property
     def assigned_fields(self) -> set[tuple[int, Any]]:
@@ -112,7 +89,7 @@ class ScriptCode:
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
             for each in (each for each in code.effects if each.action == ASSIGNS):
-                if code.code in self.own_codes or _uses_arguments(code.code, each):
+                if code.code in self.own_codes or effects.uses_arguments(code.code, each):
                     *outer, holder, _ = code.objects_on(each.path)
                     found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
         return found
@@ -173,23 +150,9 @@ class ScriptCode:
                 self.uses.add(effect, code)
 
 
-def _fields(code: CodeType, effect: Effect) -> effects.Path:
-    """Return an effect's path, with None for a local variable, and with "__main__." before a global."""
-    is_in_class = not code.co_flags & CO_OPTIMIZED and code.co_name != "<module>"
-    variable, *steps = effect.path
-    if is_in_class and effect.action == ASSIGNS and not steps:
-        return effect.path
-    return None if variable in effects.local_variables(code) else f"__main__.{variable}", *steps
-
-
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
     constants = (each for code in codes for each in code.co_consts)
     return {it for each in constants for it in (each if type(each) is tuple else [each]) if type(it) is str}
-
-
-def _uses_arguments(code: CodeType, assignment: Effect) -> bool:
-    """Return whether an assigned value may follow from a function's arguments, other than the object that gets it."""
-    return bool(effects.parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
 
 
 def current_version() -> tuple[int, int]:

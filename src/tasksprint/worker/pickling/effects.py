@@ -98,6 +98,11 @@ def parameters_behind(function: CodeType, variables: Iterable[str]) -> set[str]:
     return found.intersection(function.co_varnames[:count])
 
 
+def uses_arguments(code: CodeType, assignment: Effect) -> bool:
+    """Return whether an assigned value may follow from a function's arguments, other than the object that gets it."""
+    return bool(parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
+
+
 def guarded_lines(code: CodeType) -> set[int]:
     """Return the lines of a module that are under `if __name__ == "__main__":`."""
     return {line for each in of(code) if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}

@@ -87,13 +87,15 @@ def is_handle(kind: type) -> bool:
 
 
 def state_of_handle(handle: Any) -> object:
-    """Return what a new handle to the same thing would lack: the position of a reader, or a database in memory."""
+    """Return what a new handle to the same thing would lack: the position of a reader, or tables in memory."""
     with suppress(Exception):
         if isinstance(handle, io.IOBase) and not handle.writable():
             return handle.tell() or None
         is_database = isinstance(handle, getattr(sys.modules.get("sqlite3"), "Connection", ()))
         if is_database and not handle.execute("PRAGMA database_list").fetchone()[2]:
             return list(islice(handle.iterdump(), ROWS_MAX))[1:-1] or None
+        if is_database:
+            return handle.execute("SELECT name FROM sqlite_temp_master").fetchall() or None
     return None
 
 
