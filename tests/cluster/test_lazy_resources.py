@@ -74,7 +74,7 @@ def ask(): return link().execute('select 1').fetchone()
     "assigned by a function": "def use():\n global LINK\n LINK = sqlite3.connect('other')\nuse()\n" + ASK,
     "opened by another function": "def use():\n global LINK\n if not LINK: LINK = sqlite3.connect('b')\nuse()\n" + ASK,
     "assigned through the namespace": "globals().update(LINK=sqlite3.connect('other'))\n" + ASK,
-    "assigned through the module": "import sys\nsys.modules[__name__].LINK = sqlite3.connect('other')\n" + ASK,
+    "assigned through the module": "import sys\nme = sys.modules[__name__]\nme.LINK = sqlite3.connect('other')\n" + ASK,
     "configured by the script": "link().isolation_level = 'IMMEDIATE'\n" + ASK,
     "with a temporary table": """
 def link():

@@ -32,8 +32,7 @@ def find(codes: Collection[CodeType], functions: Collection[CodeType], ran: Coll
             if each.arguments == (((None,),),):
                 blank.add(name)
             elif code not in functions or effects.uses_arguments(code, each) or is_unguarded:
-                # An item of `sys.modules` may be the script.
-                chosen |= {name, f"__main__.{name}"} if effects.COMPUTED_KEY in each.path else {name}
+                chosen.add(name)
             elif each.path in tested:
                 fillers[name].add(code.co_name)
                 calls[name].add(call)
@@ -47,7 +46,9 @@ def find(codes: Collection[CodeType], functions: Collection[CodeType], ran: Coll
 
 def _assigns_any_name(code: CodeType) -> bool:
     paths = (each.path for each in effects.of(code) if each.action in (ASSIGNS, effects.DROPS))
-    return "setattr" in code.co_names or any("globals" in it or DYNAMIC_ACCESS.intersection(it) for it in paths)
+    has_module = {"sys", "modules"}.issubset(code.co_names) or "__main__" in code.co_names  # It may be the script.
+    has_namespace = any("globals" in it or DYNAMIC_ACCESS.intersection(it) for it in paths)
+    return has_module or has_namespace or "setattr" in code.co_names
 
 
 def _is_safe(code: CodeType, name: Any, fillers: set[str]) -> bool:
