@@ -85,6 +85,16 @@ RELATED = {
         "now = Clock.one\ndef switch():\n global now\n now = Other",
         "lab.now.start = NEW\nlab.switch()",
     ),
+    "global that a function has imported": (
+        "now = Clock.one",
+        "def put():\n from lab import now\n now.start = NEW\nput()\nlab.now = lab.Other",
+    ),
+    "global that replaces one of import *": ("now = Clock.one", "from lab import *\nnow.start = NEW\nnow = Other"),
+    "descriptor": (
+        "class Link:\n def __set__(self, _, value): setattr(Clock.one, 'START'.lower(), value)\n"
+        "class Front: start = Link()\nfront = Front()",
+        "lab.front.start = NEW",
+    ),
     "class without a hash": (
         "class Meta(type):\n def __eq__(cls, other): return cls is other\nclass Odd(metaclass=Meta): start = 0",
         "lab.Odd.start = 1\nlab.start = NEW",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable
 from types import CodeType
 from typing import Any
@@ -12,6 +13,7 @@ from tasksprint.worker.caller_code.owners import Owner, mentions, of_global, ref
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect, Path
+from tasksprint.worker.pickling.layout import global_at, own_dict
 
 _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 
@@ -31,9 +33,7 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
                 add(exposed, references(code, path, names))
                 add(given, _at_end(code, path, names))
 
-    rebound = bytecode.stored_repeatedly({*script.own_codes, *script.reached})
-    stores = (it.path for each in script.reached for it in effects.of(each) if it.action == ASSIGNS)
-    rebound.update(script.written, (path[-1] for path in stores if path[1:]))
+    rebound = _rebound(script)
     for each, (scope, has_run) in script.own_codes.items():
         if _is_generated(each, scope):
             continue
@@ -56,6 +56,16 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
             if is_field and effect.path[0] not in each.co_varnames[: each.co_argcount]:
                 add(stored, (it for it in _at_end(code, effect.path, names) if it[1]))
     return Uses(*found)
+
+
+def _rebound(script: ScriptCode) -> set[Any]:
+    """Return the globals and attributes that may have held another object while the script ran."""
+    stores = (it.path for each in script.reached for it in effects.of(each) if it.action == ASSIGNS)
+    found = bytecode.stored_repeatedly({*script.own_codes, *script.reached}) | script.written
+    for module in (name for name, variable in script.imports if variable == "*"):
+        offered = own_dict(sys.modules.get(module)).copy()
+        found.update(name for name, each in offered.items() if each is not global_at("__main__", name))
+    return found.union(path[-1] for path in stores if path[1:])
 
 
 def _is_generated(function: CodeType, scope: dict[str, Any]) -> bool:

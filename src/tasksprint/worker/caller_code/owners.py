@@ -10,7 +10,7 @@ import sys
 from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from inspect import getattr_static
-from types import FunctionType, ModuleType
+from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code.resolved_paths import Code, Instance, objects_on
@@ -79,7 +79,8 @@ def _holder(code: Code, path: Path, step: Any) -> Any:
             return None
         if not stores:
             return _self_of(code) if path == function.co_varnames[:1] else None
-        is_imported = (first := code.definitions.get(variable)) and first.action == effects.IMPORTS
+        first = code.definitions.get(variable)
+        is_imported = first and first.action == effects.IMPORTS and not code.is_rebound(first.path[0].split(".")[-1])
         value = stores[0].arguments[0] if stores[0].arguments else ()
         if not is_imported and value[-1:] != (effects.RESULT,):
             return _NEW if type(step) is tuple and not path[1:] and value == ("",) else None
@@ -106,7 +107,8 @@ def _owner(holder: Any, step: Any) -> Owner:
     hooks = ("__getitem__", "__setitem__") if type(step) is tuple else ("__getattr__", "__setattr__")
     is_proxy = any(type(getattr_static(kind, name, None)) is FunctionType for name in (*hooks, "__get__"))
     is_namespace = type(holder) is dict and "__name__" in holder  # It may be the result of `globals()`.
-    if is_proxy or is_namespace or type(getattr_static(kind, str(step), None)) is property:
+    descriptor = type(getattr_static(kind, str(step), None))
+    if is_proxy or is_namespace or (hasattr(descriptor, "__set__") and descriptor is not MemberDescriptorType):
         return ()
     if type(holder) is not Instance or kind is object or not layout.is_open(kind):
         return of_object(kind if type(holder) is Instance else holder)
