@@ -50,7 +50,7 @@ def test_a_worker_keeps_its_own_values_although_other_code_uses_their_names(tmp_
     module, lines = ("\n".join(text.replace("NAME", name) for name in NAMES) for text in UNRELATED[case])
     (tmp_path / "lab.py").write_text(LAB + module)
     (tmp_path / "other.py").write_text("\n".join(f"{name} = [1]" for name in NAMES))
-    check = "print([one == other for one, other in zip(found, lab.look())])"
+    check = "print([its == mine for its, mine in zip(found, lab.look())])"
     done = script(
         tmp_path, f"import argparse, dataclasses, lab, other, tasksprint\nlab.link('a')\n{lines}{ENDING}{check}"
     )

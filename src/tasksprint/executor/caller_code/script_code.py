@@ -105,15 +105,18 @@ class ScriptCode:
 
     @cached_property
     def own_strings(self) -> set[str]:
-        """The strings and keywords in the script, except those that it uses only as keys to read an item."""
-        keys, others = set[Any](), set[Any]()
-        for steps in map(bytecode.steps_of, self.own_codes):
+        """The strings and keywords in the script, except keys that it only reads, and what the compiler has added."""
+        keys, others, added = set[Any](), set[Any](), set[Any]()
+        codes = [each for each in self.own_codes if each.co_name != "__annotate__"]
+        for steps in map(bytecode.steps_of, codes):
             for before, step, after in zip(steps, steps[1:], steps[2:], strict=False):
                 is_key = after.opname == "BINARY_SUBSCR" or (after.opname, after.argrepr) == ("BINARY_OP", "[]")
                 if step.opname == "LOAD_CONST" and type(step.argval) is str:
                     (keys if is_key or before.argval in ("get", "__annotations__") else others).add(step.argval)
-        tuples = (each for code in self.own_codes for each in code.co_consts if type(each) is tuple)
-        return _strings_in(self.own_codes) - keys.difference(others, *tuples)
+                elif step.opname == "LOAD_CONST" and after.argval == "__static_attributes__":
+                    added.add(step.argval)
+        tuples = (each for code in codes for each in code.co_consts if type(each) is tuple and each not in added)
+        return _strings_in(codes) - keys.union(*added).difference(others, *tuples)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:

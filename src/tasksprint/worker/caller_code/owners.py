@@ -71,7 +71,7 @@ def _holder(code: Code, path: Path, step: Any) -> Any:
     function, variable, is_local = code.code, path[0], path[0] in effects.local_variables(code.code)
     if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])) or code.of_choices & {*path[1:], step}:
         return None
-    if path == ("__annotations__",):
+    if path == ("__annotations__",) or function.co_name == "__annotate__":  # The latter is for Python 3.14.
         return _NEW
     if is_local:
         stores = [each for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))]
