@@ -20,7 +20,7 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
-    found: list[dict[Any, set[Owner]]] = [{} for _ in Uses._fields]
+    found: list[dict[Any, set[Owner]]] = [{} for _ in Uses()]
     written, mentioned, in_functions, called, exposed, given, stored = found
 
     def add(target: dict[Any, set[Owner]], used: Iterable[tuple[Any, Owner]]) -> None:
