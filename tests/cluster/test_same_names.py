@@ -62,6 +62,10 @@ RELATED = {
     "loop over modules": ("", "for name in 'lab', 'other':\n each = __import__(name)\n each.start = NEW + len(name)"),
     "rebound variable": ("", "each = lab.Clock.one\neach.start = NEW\neach = argparse.Namespace()"),
     "conditional module": ("", "(other if not first else lab).start = NEW"),
+    "conditional variable": (
+        "",
+        "def put(flag):\n each = argparse.Namespace() if flag else lab\n each.start = NEW\nput(0)",
+    ),
     "variable of a function": (
         "import sys\ndef put(flag):\n each = Other if flag else sys.modules[__name__]\n each.start = NEW",
         "lab.put(0)",
@@ -138,6 +142,25 @@ def test_an_assignment_arrives_although_the_code_does_not_name_its_object(tmp_pa
     start = "import argparse, dataclasses, lab, other, tasksprint\nfirst = lab.look()\n"
     check = "print([one == now for one, old, now in zip(found, first, lab.look()) if now != old])"
     assert script(tmp_path, f"{start}{lines}{ENDING}{check}").stdout == "[True]\n"
+
+
+TWO_LISTS = """
+import time
+A = [time.time()]
+B = [time.time()]
+def look(): return A, B
+def put(name, at):
+    row = A if name == "A" else B
+    row[at] = 1e9 + 0.123456
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("chosen", ["A", "B"])
+def test_an_item_that_is_assigned_in_one_of_two_lists_is_not_lost_silently(tmp_path, chosen):
+    (tmp_path / "lab.py").write_text(TWO_LISTS)
+    done = script(tmp_path, f"import lab, tasksprint\nlab.put({chosen!r}, 0){ENDING}")
+    assert f"lab.{chosen}[0] is not the same" in done.stderr
 
 
 LAZY = """

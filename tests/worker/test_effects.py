@@ -23,6 +23,8 @@ def compiled(text):
         ("del a.b", [(ASSIGNS, ("a", "b"))]),
         ("setattr(a.b, 'c', 1)", [(ASSIGNS, ("a", "b", "c"))]),
         ("a.update(1 if x else 2)", [(TESTS, ("x",)), (DROPS, ("a", "update"))]),
+        ("(a if x else b.c).d = 1", [(TESTS, ("x",)), (ASSIGNS, ("a", "d")), (ASSIGNS, ("b", "c", "d"))]),
+        ("(a or b or c).f()", [(TESTS, ("a",)), (TESTS, ("b",)), *((DROPS, (it, "f")) for it in "bac")]),
         ("if a.b is None: f(*x)", [(TESTS, ("a", "b")), (DROPS, ("f",))]),
         ("@a.b\n@c\ndef f(x=y): ...", [(DECORATES, ("c",)), (DECORATES, ("a", "b")), (ASSIGNS, ("f",))]),
         ("with lock: f()", [(DROPS, ("f",))]),
@@ -44,6 +46,13 @@ def test_a_function_returns_a_path():
 def test_a_call_knows_its_arguments_and_what_they_come_from():
     (call,) = (each for each in effects.of(compiled("f(a.b, 2, rate=c + d)")) if each.action == DROPS)
     assert call[3:] == ({"a", "c", "d"}, (("a", "b"), ((2,),), ("",)), ("rate",))
+
+
+def test_a_call_is_listed_with_each_alternative_of_its_arguments_but_not_with_each_combination():
+    text = "f(" + ", ".join(f"key{at}=a{at} if x else b{at}" for at in range(10)) + ")"
+    calls = [each for each in effects.of(compiled(text)) if each.action == DROPS]
+    assert [each.arguments for each in calls] == [tuple((f"{it}{at}",) for at in range(10)) for it in "ab"]
+    assert {each.keywords for each in calls} == {tuple(f"key{at}" for at in range(10))}
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def lines_by_global(script: CodeType, names: Collection[str]) -> dict[str, list[
 def _passed(objects: list[Any], called: _Origin, given: list[_Origin], used: list[str]) -> Iterator[_Origin]:
     """Yield the origins of the compiled objects that a call passes to their library. Its code has `used` globals."""
     for path, lines in given:
-        paths = filter(None, [path, *((name,) for name in used)])  # The path of `A if flag else B` has only one.
+        paths = filter(None, [path, *((name,) for name in used)])  # The path of `[A, B][flag]` has neither.
         yield from (_Origin(each, lines) for each in paths if _are_of(objects[1], _parts_at(each)))
     function = objects[-1]
     if (

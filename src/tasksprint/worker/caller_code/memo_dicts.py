@@ -28,7 +28,7 @@ def _empties(effect: Effect, name: object) -> bool:
 
 def _memoizes(function: CodeType, name: object) -> bool:
     """Return whether a function looks up a key, and otherwise stores a value that follows from that key alone."""
-    found, stores = effects.of(function), list[bool]()
+    found, stores = effects.of(function), set[tuple[range, bool]]()
     # The variables that may hold only a part of a parameter, as `key = text.lower()` does and `key = a, b` does not.
     assignments = (each for each in found if each.action == ASSIGNS and each.arguments and not each.path[1:])
     reduced = {each.path[0] for each in assignments if each.arguments[0][1:]}
@@ -36,12 +36,12 @@ def _memoizes(function: CodeType, name: object) -> bool:
         used = effects.parameters_behind(function, each.inputs - {each.path[0]}) - {each.path[0]}
         if each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
             key = each.arguments[-1 if each.action == ASSIGNS else 0]
-            stores.append(used <= effects.parameters_behind(function, () if key[1:] else {key[0]} - reduced))
+            stores.add((each.lines, used <= effects.parameters_behind(function, () if key[1:] else {key[0]} - reduced)))
         elif each.path[1:] and name not in each.path and used:
             return False  # That container would have the key, although the dict lacks it.
     is_read = any(name in each.path and each.action not in (ASSIGNS, effects.DROPS) for each in found)
     returns = any(each.action == effects.RETURNS and each.path != ((None,),) for each in found)
-    return stores == [True] and is_read and returns
+    return [is_of_key for _, is_of_key in stores] == [True] and is_read and returns
 
 
 def _changes_container(effect: Effect) -> bool:

@@ -69,19 +69,19 @@ def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
 def _holder(code: Code, path: Path, step: Any) -> Any:
     """Return the object in which a step after a path is taken, or one of its class, or None if that is not certain."""
     function, variable, is_local = code.code, path[0], path[0] in effects.local_variables(code.code)
-    if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])) or code.of_choices & {*path[1:], step}:
+    if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])):
         return None
     if path == ("__annotations__",) or function.co_name == "__annotate__":  # The latter is for Python 3.14.
         return _NEW
     if is_local:
-        stores = [each for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))]
+        stores = list({each.arguments for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))})
         if len(stores) + (variable in effects.parameters_behind(function, [variable])) != 1:
             return None
         if not stores:
             return _self_of(code) if path == function.co_varnames[:1] else None
         first = code.definitions.get(variable)
         is_imported = first and first.action == effects.IMPORTS and not code.is_rebound(first.path[0].split(".")[-1])
-        value = stores[0].arguments[0] if stores[0].arguments else ()
+        value = stores[0][0] if stores[0] else ()
         if not is_imported and value[-1:] != (effects.RESULT,):
             return _NEW if type(step) is tuple and not path[1:] and value == ("",) else None
     found = code.objects_on(path)

@@ -156,12 +156,19 @@ class PossibleChanges:
 @lru_cache(4_096)
 def _without_aliases(function: CodeType) -> list[effects.Effect]:
     """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
-    found, aliases, local = [], dict[Any, effects.Path](), effects.local_variables(function)
+    found, aliases, local = list[effects.Effect](), dict[Any, list[effects.Path]](), effects.local_variables(function)
+    latest: object = None
+
+    def meant(path: effects.Path) -> list[effects.Path]:
+        return [start + path[1:] for start in aliases.get(path[0], [path[:1]])]
+
     for each in effects.of(function):
         if each.action == effects.ASSIGNS and each.path[-1] == effects.COMPUTED_KEY:
-            each = each._replace(path=aliases.get(each.path[0], each.path[:1]) + each.path[1:])
-        elif each.action == effects.ASSIGNS and each.path[0] in local and each.arguments and not each.path[1:]:
-            value = aliases.get(each.arguments[0][0], each.arguments[0][:1]) + each.arguments[0][1:]
-            aliases[each.path[0]] = each.path if value[-1] == effects.RESULT or type(value[0]) is tuple else value
+            found += (each._replace(path=path) for path in meant(each.path))
+            continue
+        if each.action == effects.ASSIGNS and each.path[0] in local and each.arguments and not each.path[1:]:
+            values = [it for it in meant(each.arguments[0]) if it[-1] != effects.RESULT and type(it[0]) is str]
+            values += aliases[each.path[0]] if each[:3] == latest else []  # As in `row = A if flag else B`.
+            aliases[each.path[0]], latest = list(dict.fromkeys(values)) or [each.path], each[:3]
         found.append(each)
     return found

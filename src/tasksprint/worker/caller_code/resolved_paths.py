@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dis
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -46,12 +45,6 @@ class Code:
                 if each.path[0] not in used and isinstance(each.arguments[0][0], str):
                     found[each.path[0]] = each
         return found
-
-    @cached_property
-    def of_choices(self) -> frozenset[str]:
-        """The `c` of each `(a or b).c`. Its path has only one of the alternatives."""
-        steps = (it for it in dis.get_instructions(self.code) if it.is_jump_target)
-        return frozenset(it.argval for it in steps if it.opname.endswith(("_ATTR", "_METHOD")))
 
     def objects_on(self, path: Path) -> list[Any]:
         """Return the module of a path's variable, and the object after each step. Unknown ones are None."""

@@ -53,6 +53,8 @@ class _Value(NamedTuple):
 
 
 _NULL = _Value(())  # The empty slot that a call has beside its function.
+# After these, the next instruction is reached only by a jump or an exception.
+_LEAVING = ("JUMP_FORWARD", "JUMP_BACKWARD", "RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
 
 
 def name_of(step: Any) -> Any:
@@ -65,27 +67,41 @@ def local_variables(code: CodeType) -> frozenset[str]:
 
 
 def of(code: CodeType, package: str = "") -> list[Effect]:
-    """Return what code does with its variables, in order. This leaves out the functions and classes in it."""
+    """Return what code does with its variables, in order. This leaves out the functions and classes in it.
+
+    What it does with `a if b else c`, or with `a or c`, is listed for `a` and for `c`.
+    """
     return _of(code, package)
 
 
 @lru_cache(4_096)
 def _of(code: CodeType, package: str) -> list[Effect]:
     steps, reader = steps_of(code), _Reader(code)
-    stacks: dict[int, list[_Value]] = {}  # The stack at the target of each jump.
+    stacks: list[list[_Value]] = [[]]  # There is one for each alternative of a value.
+    jumps: dict[int, list[list[_Value]]] = {}  # The stacks at the target of each jump.
     for at, step in enumerate(steps):
-        reader.stack = stacks.pop(step.offset, reader.stack)
+        if step.offset in jumps:
+            stacks = jumps.pop(step.offset) + ([] if steps[at - 1].opname.startswith(_LEAVING) else stacks)
+        stacks = _merged(stacks) if stacks[1:] else stacks
         line = (step.positions and step.positions.lineno) or reader.lines.start
         is_jump = step.opcode in dis.hasjrel
         block = takewhile(partial(_is_before, step.argval), steps[at:]) if is_jump else ()
         last = (step.opname.startswith("CALL") and step.positions and step.positions.end_lineno) or line
         reader.lines = range(line, max([last, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
         reader.found += (Effect(IMPORTS, each, reader.lines) for each in imported_at(steps, at, package))
-        reader.execute(step, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
+        kept = [[*each] for each in stacks] if step.opname.endswith("_OR_POP") else None  # Python 3.11 has these.
+        reader.execute(step, stacks, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
         if is_jump:
             surplus = dis.stack_effect(step.opcode, step.arg, jump=True) - _stack_effect(step)
-            stacks[step.argval] = [*reader.stack, *[_Value()] * surplus][: len(reader.stack) + surplus]
+            left = kept or [[*each, *[_Value()] * surplus][: len(each) + surplus] for each in stacks]
+            jumps[step.argval] = left + jumps.get(step.argval, [])
     return reader.found
+
+
+def _merged(stacks: list[list[_Value]]) -> list[list[_Value]]:
+    """Return as few stacks as have each value at each height. Those of an exception handler may have other sizes."""
+    slots = [list(dict.fromkeys(it)) for it in zip(*(it for it in stacks if len(it) == len(stacks[0])), strict=True)]
+    return [[each[at % len(each)] for each in slots] for at in range(max(map(len, slots), default=1))]
 
 
 def parameters_behind(function: CodeType, variables: Iterable[str]) -> set[str]:
@@ -150,7 +166,15 @@ class _Reader:
         self.lines = range(code.co_firstlineno, code.co_firstlineno + 1)
         self._code, self._keywords = code, tuple[str, ...]()
 
-    def execute(self, step: dis.Instruction, *, is_dropped: bool) -> None:
+    def execute(self, step: dis.Instruction, stacks: list[list[_Value]], *, is_dropped: bool) -> None:
+        start, keywords = len(self.found), self._keywords
+        for stack in stacks:
+            self.stack, self._keywords = stack, keywords
+            self._execute(step, is_dropped)
+        if stacks[1:]:
+            self.found[start:] = dict.fromkeys(self.found[start:])
+
+    def _execute(self, step: dis.Instruction, is_dropped: bool) -> None:
         name, operand, growth = step.opname, step.argval, _stack_effect(step)
         if name.startswith(("LOAD_FAST", "LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "STORE_FAST_")):
             self._variables(name, operand if isinstance(operand, tuple) else (operand,), growth)
