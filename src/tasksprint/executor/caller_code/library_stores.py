@@ -9,18 +9,15 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.worker import settings
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.trial_copies import digest
+from tasksprint.worker.settings import COVERED, REGISTRIES
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
-COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)  # The libraries whose settings are known.
-# The modules of the standard library that have a registry which is not among the known settings.
-REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
 _OF_PROCESS = frozenset(name.partition(".")[0] for name in transient.HANDLE_MODULES)
 
 

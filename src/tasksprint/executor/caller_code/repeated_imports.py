@@ -16,11 +16,11 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import code_on_disk
-from tasksprint.executor.caller_code.library_stores import REGISTRIES
 from tasksprint.executor.caller_code.script_code import ScriptCode, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.worker.settings import REGISTRIES
 
 USER_MODULES_READ = 50  # The user modules are read breadth first, starting with those that the script imports.
 PLUGIN_MODULES = 40  # A library with more modules is repeated only if the script imports it and never uses its name.

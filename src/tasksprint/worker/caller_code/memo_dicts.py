@@ -6,9 +6,8 @@ from itertools import pairwise
 from types import CodeType
 
 from tasksprint.worker.caller_code.field_users import FieldUsers
-from tasksprint.worker.caller_code.one_time_setups import CONTAINER_METHODS
 from tasksprint.worker.pickling import effects
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CONTAINER_METHODS, Effect
 from tasksprint.worker.pickling.layout import Route
 
 

@@ -28,6 +28,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
+from tasksprint.worker.caller_code.setup_flags import SetupFlags
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
@@ -45,6 +46,7 @@ class ModuleState:
 
     def __init__(self, own_values: OwnValues) -> None:
         self._own_values, self._records = own_values, own_values.records
+        self._flags = SetupFlags(own_values.users)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -97,6 +99,8 @@ class ModuleState:
         with self._reporting_failure(name):
             if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each[:3])]:
                 self._take(fields)
+            if name in sys.modules:
+                self._flags.reset_for(name)
 
     @contextmanager
     def _reporting_failure(self, module: str) -> Iterator[None]:
@@ -586,14 +590,14 @@ class ModuleState:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
         return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
 
-    def _left_to_worker(self, number: int) -> set[str]:
+    def _left_to_worker(self, number: int) -> set[Step]:
         def is_sendable(part: int) -> bool:
             self._find(part)
             return not self._obstacle(part)
 
-        if self._records[number].kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
+        if not self._is_original(number):
             return set()
-        return one_time_setups.left_to_worker(self._own_values.users, number, self._objects[number], is_sendable)
+        return one_time_setups.left_to_worker(self._flags, number, self._objects[number], is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

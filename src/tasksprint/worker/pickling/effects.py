@@ -7,7 +7,7 @@ is at hand even if the source is missing or has been edited.
 from __future__ import annotations
 
 import dis
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import takewhile
@@ -23,6 +23,7 @@ Path = tuple[Any, ...]
 COMPUTED_KEY, RESULT, DEFINITION, GUARD = (...,), "()", "<definition>", "<__name__ == '__main__'>"
 # The actions. A call has one of three: its result is used, or is dropped, or it is given a new function or class.
 READS, ASSIGNS, CALLS, DROPS, DECORATES, TESTS, RETURNS, IMPORTS = range(8)
+CONTAINER_METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing else.
 
 
 class Effect(NamedTuple):
@@ -117,6 +118,17 @@ def parameters_behind(function: CodeType, variables: Iterable[str]) -> set[str]:
 def uses_arguments(code: CodeType, assignment: Effect) -> bool:
     """Return whether an assigned value may follow from a function's arguments, other than the object that gets it."""
     return bool(parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
+
+
+def conditional(code: CodeType) -> Iterator[tuple[Effect, list[Effect]]]:
+    """Yield each test, and the effects that depend on it. After `if done: return`, those are all the others."""
+    found = of(code)
+    for at, test in enumerate(found):
+        if test.action == TESTS:
+            # In `if link is None or pid != os.getpid():`, the block belongs to the last test.
+            end = max(it.lines.stop for it in found[at:] if it.action == TESTS and it.lines.start == test.lines.start)
+            block = [each for each in found[at:] if test.lines.start <= each.lines.start < end]
+            yield test, found[at:] if block[-1].action == RETURNS else block
 
 
 def guarded_lines(code: CodeType) -> set[int]:

@@ -91,12 +91,21 @@ def state_of_handle(handle: Any) -> object:
     with suppress(Exception):
         if isinstance(handle, io.IOBase) and not handle.writable():
             return handle.tell() or None
-        is_database = isinstance(handle, getattr(sys.modules.get("sqlite3"), "Connection", ()))
-        if is_database and not handle.execute("PRAGMA database_list").fetchone()[2]:
+        if is_in_memory(handle):
             return list(islice(handle.iterdump(), ROWS_MAX))[1:-1] or None
-        if is_database:
+        if _is_database(handle):
             return handle.execute("SELECT name FROM sqlite_temp_master").fetchall() or None
     return None
+
+
+def is_in_memory(handle: Any) -> bool:
+    with suppress(Exception):
+        return _is_database(handle) and not handle.execute("PRAGMA database_list").fetchone()[2]
+    return False
+
+
+def _is_database(handle: Any) -> bool:
+    return issubclass(type(handle), getattr(sys.modules.get("sqlite3"), "Connection", ()))
 
 
 @lru_cache(1024)
