@@ -185,6 +185,28 @@ def test_a_worker_opens_the_scripts_lazy_connection_although_other_code_assigns_
     assert script(tmp_path, LAZY).stdout == "(1,)\n"
 
 
+TWO_CLASSES = """
+import sqlite3, tasksprint
+class Store:
+    def __init__(self): self.link = None
+    def ask(self):
+        if self.link is None: self.link = sqlite3.connect(":memory:")
+        return self.link.execute("select 1").fetchone()
+class Peer:
+    link = 0
+    def __init__(self, link): self.link = link
+    def ask(self): return self.link and self.link.execute("select 2").fetchone()
+STORE, PEER = Store(), Peer(sqlite3.connect(":memory:"))
+STORE.ask()
+with tasksprint.Executor(1) as ex:
+    print(ex.submit(lambda: STORE.ask()).result(), ex.submit(lambda: PEER.ask()).exception())
+"""
+
+
+def test_a_connection_is_lazy_only_in_the_class_that_opens_it_on_first_use(tmp_path):
+    assert script(tmp_path, TWO_CLASSES).stdout.startswith("(1,) PEER.link, a part of the global 'PEER'")
+
+
 STORE = """
 import sqlite3
 cache = {}

@@ -19,10 +19,18 @@ from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
-from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code import owners, script
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory, transient
-from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, library_name, path_to, walk
+from tasksprint.worker.pickling.layout import (
+    SEARCHED_OBJECTS,
+    follow,
+    has_identity,
+    is_array,
+    library_name,
+    path_to,
+    walk,
+)
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -91,11 +99,13 @@ class Subject:
 
     def find_lazy(self, code: ScriptCode) -> set[int]:
         """Set and return `lazy`, for the latest pickle."""
-        for route, _, part in islice(walk(self.value), SEARCHED_OBJECTS) if self.unsendable and code.lazy else ():
-            name = route[-1] if route else self.name.rpartition(".")[2] if "." in self.name else f"__main__.{self.name}"
-            is_lazy = id(part) in self.unsendable and name in code.lazy
-            if is_lazy and not transient.state_of_handle(part):
-                self.lazy.add(id(part))
+        *classes, last = self.name.split(".")
+        for route, holder, part in islice(walk(self.value), SEARCHED_OBJECTS) if self.unsendable else ():
+            if id(part) in self.unsendable:
+                name = route[-1] if route else last if classes else f"__main__.{last}"
+                found = holder if route else follow(sys.modules["__main__"], classes)
+                if name in code.lazy_in(owners.of_object(found)) and not transient.state_of_handle(part):
+                    self.lazy.add(id(part))
         return self.lazy
 
     def describe(self, part: Any) -> str:

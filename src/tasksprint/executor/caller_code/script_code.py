@@ -21,6 +21,7 @@ from tasksprint.executor.caller_code import lazy_fields, library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
+from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS
@@ -48,6 +49,7 @@ class ScriptCode:
         self.used_before: dict[str, frozenset[str]] = {}
         self.uses = ModuleUses()
         self._is_assigned: dict[str, bool] = {}
+        self._lazy: dict[Owner, set[Any]] = {}
         self.own_codes = _codes() if version else {}
         for code, (namespace, has_run) in self.own_codes.items():
             self.mentioned.update(code.co_names)
@@ -75,10 +77,12 @@ class ScriptCode:
         own = {name for name in reserved - SET_BY_PYTHON if name in self.changed or self.is_assigned_by_user(name)}
         return [name for name in vars(kind) if name in own or name not in reserved]
 
-    @cached_property
-    def lazy(self) -> set[Any]:
-        functions = [code for code, (_, has_run) in self.own_codes.items() if not has_run]
-        return lazy_fields.find(self.own_codes, functions, [code for code in self.own_codes if code in self.reached])
+    def lazy_in(self, owner: Owner) -> set[Any]:
+        if owner not in self._lazy:
+            functions = [code for code, (_, has_run) in self.own_codes.items() if not has_run]
+            ran = [code for code in self.own_codes if code in self.reached]
+            self._lazy[owner] = lazy_fields.find(self.own_codes, functions, ran, owner)
+        return self._lazy[owner]
 
     @cached_property
     def assigned_fields(self) -> set[tuple[int, Any]]:
