@@ -9,10 +9,10 @@ from typing import Any
 
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code.object_graph import Uses
-from tasksprint.worker.caller_code.owners import Owner, mentions, of_global, references
+from tasksprint.worker.caller_code.owners import Owner, at_end, mentions, of_global, references
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect, Path
+from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import global_at, own_dict
 
 _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
@@ -24,14 +24,14 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
     written, mentioned, in_functions, called, exposed, given, stored = found
 
     def add(target: dict[Any, set[Owner]], used: Iterable[tuple[Any, Owner]]) -> None:
-        for name, owner in used:
+        for name, owner in used:  # An owner with one name is a module, because that of a class also has `object`.
             target.setdefault(name, set()).add(of_global(owner[0], name, modules) if len(owner) == 1 else owner)
 
     def expose(code: Code, effect: Effect) -> None:
         if effect.action not in (effects.READS, effects.IMPORTS) and effect.path not in _ONLY_READING:
             for path in (effect.path, *(each for each in effect.arguments if isinstance(each[0], str))):
                 add(exposed, references(code, path, names))
-                add(given, _at_end(code, path, names))
+                add(given, at_end(code, path, names))
 
     rebound = _rebound(script)
     for each, (scope, has_run) in script.own_codes.items():
@@ -43,7 +43,7 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
         add(in_functions, () if has_run else used)
         for effect in code.effects:
             action, path = effect[:2]
-            add(written, _at_end(code, path, names) if action == ASSIGNS and path[1:] else ())
+            add(written, at_end(code, path, names) if action == ASSIGNS and path[1:] else ())
             if path[1:] and (action == effects.DROPS or (action == effects.CALLS and has_run)):
                 add(called, references(code, path[:-1], names))
             if effect.is_for_effect or action == ASSIGNS:  # The function may have run, as a command of click does.
@@ -54,7 +54,7 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
             expose(code, effect)
             is_field = effect.action == ASSIGNS and effect.path[1:] and not each.co_name.endswith("__")
             if is_field and effect.path[0] not in each.co_varnames[: each.co_argcount]:
-                add(stored, (it for it in _at_end(code, effect.path, names) if it[1]))
+                add(stored, (it for it in at_end(code, effect.path, names) if it[1]))
     return Uses(*found)
 
 
@@ -71,7 +71,3 @@ def _rebound(script: ScriptCode) -> set[Any]:
 def _is_generated(function: CodeType, scope: dict[str, Any]) -> bool:
     """Return whether a function is a method that `dataclass` or the like has made. It uses only its own instances."""
     return function.co_name.endswith("__") and function.co_qualname.partition(".")[0] not in scope
-
-
-def _at_end(code: Code, path: Path, names: Collection[Any]) -> list[tuple[Any, Owner]]:
-    return list(references(code, path, names))[-1:] if not path[1:] or effects.name_of(path[-1]) in names else []

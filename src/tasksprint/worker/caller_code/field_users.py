@@ -61,6 +61,10 @@ class FieldUsers:
         """Return whether a function of the script or of a module may use a field."""
         return self.is_among(route, self.records.uses.in_functions) or any(self.functions(route))
 
+    def may_have_run(self, function: Route) -> bool:
+        """Return whether the script, even outside its functions, or a function of a module may call a function."""
+        return self.is_among(function, self.records.uses.mentioned) or any(self.functions(function))
+
     def functions_with(self, name: object) -> Iterator[Code]:
         for module, each in self.code.functions_with(name):
             yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
@@ -68,6 +72,3 @@ class FieldUsers:
     def _is_rebound(self, name: Any) -> bool:
         is_global = any(name in bytecode.globals_assigned(each) for _, each in self.code.functions_with(name))
         return is_global or name in self.records.uses.written
-
-    def is_in_use(self, function: Route) -> bool:
-        return self.is_among(function, self.records.uses.mentioned) or any(self.functions(function))

@@ -80,10 +80,9 @@ class OwnValues:
         if not has_moved and self.code.is_moved_path(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent
-        root, steps = records.path(holder)
-        if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
+        field = Difference(holder, self.users.route_of(holder), step, own, other)
+        if field.route[0] not in self.code.modules:
             return False
-        field = Difference(holder, (module, *steps), step, own, other)
         route, related = field.full_route, self._related
         if self._changes.is_written(field) or related.is_overruled(route):
             return False
@@ -93,7 +92,7 @@ class OwnValues:
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self._environment() == (self._first_variables, True)
-        is_taken = has_moved or records.part(root, field.top) in intent.taken
+        is_taken = has_moved or records.part(records.path(holder)[0], field.top) in intent.taken
         is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
             is_own = False
@@ -152,12 +151,11 @@ class OwnValues:
 
     def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Mapping[int, Any]) -> dict[Step, Step]:
         """Return the worker's key for each key of a dict that is a `hash`, the `id` of an object, or a name."""
-        records, (root, steps) = self.records, self.records.path(holder)
+        records, valid = self.records, set[Step]()
         pairs = (it for it in zip(records[holder].fields, own, strict=False) if it[1] not in records[holder].fields)
         found: dict[Any, Any] = {it: key for it, key in pairs if type(it) is type(key) is tuple}
-        if not found or records[root].kind != graph.ROOT or records[root].content[0] not in self.code.modules:
+        if not found or (route := self.users.route_of(holder))[0] not in self.code.modules:
             return {}
-        route, valid = (records[root].content[0], *steps), set[Step]()
         if self._is_kept_whole(Difference(holder, route, key := next(iter(found.values())), own[key], layout.MISSING)):
             return {}
         if numbers := {key for key in found.values() if may_be_address(key[0])}:

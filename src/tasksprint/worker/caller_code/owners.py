@@ -20,6 +20,7 @@ from tasksprint.worker.pickling.effects import Path
 Owner = tuple[str, ...]
 Names = Mapping[Any, Collection[Owner]]  # The names and keys that some code uses, and the owner of each use.
 _NEW = object()  # Stands for a dict that the code has just made, and that no module has yet.
+_OF_NEW: Owner = ("",)  # Its owner is related to no other.
 
 
 def of_object(value: Any) -> Owner:
@@ -57,6 +58,11 @@ def references(code: Code, path: Path, names: Container[Any]) -> Iterator[tuple[
             with suppress(Exception):  # A proxy or a metaclass may raise anything when it is inspected.
                 owner = _owner(_holder(code, path[:at], step), step)
             yield name, owner
+
+
+def at_end(code: Code, path: Path, names: Container[Any]) -> list[tuple[Any, Owner]]:
+    """Return the name and the owner of a path's last step, if that is among `names`."""
+    return list(references(code, path, names))[-1:] if not path[1:] or effects.name_of(path[-1]) in names else []
 
 
 def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
@@ -100,7 +106,7 @@ def _self_of(code: Code) -> Instance | None:
 
 def _owner(holder: Any, step: Any) -> Owner:
     if holder is None or holder is _NEW:
-        return () if holder is None else ("",)
+        return () if holder is None else _OF_NEW
     if type(holder) is ModuleType:
         return (holder.__name__,) if step in vars(holder) else ()
     kind: type = holder.kind if type(holder) is Instance else type(holder)

@@ -81,7 +81,7 @@ class PossibleChanges:
             for name, function in layout.fields_of(module).items()
             if type(function) is FunctionType
             for variable, each in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-            if each is cell and self.users.is_in_use((field.route[0], name))
+            if each is cell and self.users.may_have_run((field.route[0], name))
             for effect in effects.of(function.__code__)
         )
 
@@ -119,7 +119,7 @@ class PossibleChanges:
 
     def may_assign_in(self, top: Route) -> bool:
         """Return whether a function may rebind a global, or call a method of it or assign a computed key in it."""
-        return self.may_assign((*top, (None,)))
+        return self.may_assign((*top, effects.COMPUTED_KEY))
 
     def _assigning(self, route: Route, *, by_name: bool = False) -> Iterator[tuple[CodeType, effects.Effect]]:
         """Yield the functions in use, other than special methods, that may assign a field, and how."""
@@ -130,7 +130,7 @@ class PossibleChanges:
             if each.scope["__name__"] in sys.modules
             if not (each.code.co_name.endswith("__") and each.code.co_qualname != each.code.co_name)
             for effect in _without_aliases(each.code)
-            if self._assigns(each, effect, route, by_name) and self.users.is_in_use(owners.route_to(each))
+            if self._assigns(each, effect, route, by_name) and self.users.may_have_run(owners.route_to(each))
         )
 
     def _assigns(self, function: Code, effect: effects.Effect, route: Route, by_name: bool) -> bool:
@@ -140,9 +140,9 @@ class PossibleChanges:
         if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
             is_global = last == top and top not in effects.local_variables(function.code)
             is_named = effects.name_of(last) == name if holder else is_global
-            used = list(owners.references(function, effect.path, (top, name))) if is_named else []
+            used = owners.at_end(function, effect.path, (top, name)) if is_named else []
             is_copied = is_named and is_in_used_global and bool(holder)
-            return is_copied or self.users.is_meant(route if holder else route[:2], used[-1:])
+            return is_copied or self.users.is_meant(route if holder else route[:2], used)
         if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
             is_dynamic = not graph.DYNAMIC_ACCESS.isdisjoint(holder) or "globals" in holder
             return name in effect.keywords and (is_dynamic or is_in_used_global)
