@@ -23,18 +23,10 @@ FORMS = {
 EFFECTS = {
     "registry": ("mimetypes.add_type('a/b', '.NAME')", "int('.NAME' in mimetypes.types_map)"),
     "database": ("rows = link.cursor(); rows.execute('create table t(a)')", "len([*link.iterdump()]) - 2"),
-    "library": ("registry.add(look)", "registry.count(look)"),
     "data": ("ROWS.append(1)", "len(ROWS)"),
     "file": ("os.system('echo >> NAME.txt')", "os.path.getsize('NAME.txt')"),
-    "file_of_a_library": ("registry.run('echo >> NAME.txt')", "os.path.getsize('NAME.txt')"),
 }
-LIBRARY = """
-import os, threading
-def add(function): setattr(threading.main_thread(), function.__module__, count(function) + 1)
-def count(function): return getattr(threading.main_thread(), function.__module__, 0)
-def run(command): os.system(command)
-"""
-START = "import mimetypes, os, registry, sqlite3, types\nROWS, link = [], sqlite3.connect(':memory:')\n"
+START = "import mimetypes, os, sqlite3, types\nROWS, link = [], sqlite3.connect(':memory:')\n"
 SCRIPT = """
 import sys, tasksprint
 modules = [__import__(name) for name in sys.argv[1:]]
@@ -45,13 +37,11 @@ with tasksprint.Executor(1) as ex:
 
 
 def run(folder, forms, effect, count):
-    (folder / "site-packages").mkdir()
-    (folder / "site-packages" / "registry.py").write_text(LIBRARY)
     (folder / "state.py").write_text("".join(f"of_{name}, SET_of_{name} = False, set()\n" for name in forms))
     for name, text in forms.items():
         text = f"{START}{text.replace('EFFECT', effect)}\ndef look():\n setup()\n return {count}"
         (folder / f"of_{name}.py").write_text(text.replace("NAME", f"of_{name}"))
-    return script(folder, SCRIPT, *(f"of_{name}" for name in forms), PYTHONPATH=str(folder / "site-packages"))
+    return script(folder, SCRIPT, *(f"of_{name}" for name in forms))
 
 
 @pytest.mark.parametrize("effect", EFFECTS)
@@ -68,3 +58,48 @@ def test_a_setup_that_can_be_neither_copied_nor_repeated_causes_a_warning(tmp_pa
     done = run(tmp_path, {"key": FORMS["key"] + reader}, EFFECTS["registry"][0] + other_work, "S['done']")
     assert done.stdout == "{True} {'of_key': True}\n"
     assert done.stderr.count("has run the one-time setup in of_key.setup") == 1
+
+
+LAB = """
+import sqlite3
+link = sqlite3.connect(":memory:")
+if ATTACHES: link.executescript("attach 'rows.db' as disk; create table if not exists disk.rows(a)")
+class State: done = False
+def prepare(): link.execute("create table if not exists rows(a)")
+def look():
+    if not State.done:
+        link.executescript(STATEMENT)
+        State.done = True
+    return link.execute("select count(*) from rows").fetchone()
+"""
+CALL = """
+import lab, tasksprint
+first = lab.look()
+with tasksprint.Executor(1, initializer={}) as ex:
+    print(first, ex.submit(lab.look).result())
+"""
+
+
+@pytest.mark.parametrize("initializer", ["lab.prepare", "lab.look", "list"])
+def test_an_initializer_may_do_the_work_of_a_setup(tmp_path, initializer):
+    (tmp_path / "lab.py").write_text(f"ATTACHES, STATEMENT = False, 'create table rows(a)'{LAB}")
+    assert script(tmp_path, CALL.format(initializer)).stdout == "(0,) (0,)\n"
+
+
+def test_a_setup_that_writes_to_an_attached_file_is_not_repeated(tmp_path):
+    (tmp_path / "lab.py").write_text(f"ATTACHES, STATEMENT = True, 'insert into rows values (1)'{LAB}")
+    assert script(tmp_path, CALL.format(None)).stdout == "(1,) (1,)\n"
+
+
+@pytest.mark.warns
+def test_a_function_of_the_script_can_read_a_key_that_is_a_flag(tmp_path):
+    (tmp_path / "lab.py").write_text(START + FORMS["new_key"].replace("EFFECT", EFFECTS["registry"][0]))
+    text = "import lab, tasksprint\nlab.setup()\nprint(tasksprint.Executor(1).submit(lambda: lab.S['done']).result())"
+    assert script(tmp_path, text).stdout == "True\n"
+
+
+@pytest.mark.parametrize("line", ["KEY = KEY or uuid.uuid4().hex", "if KEY is None: KEY = time.time()"])
+def test_a_key_or_a_time_from_first_use_is_the_scripts_as_in_release_0_4(tmp_path, line):
+    (tmp_path / "lab.py").write_text(f"import time, uuid\nKEY = None\ndef look():\n global KEY\n {line}\n return KEY")
+    first, second = script(tmp_path, CALL.format(None)).stdout.split()
+    assert first == second

@@ -106,7 +106,6 @@ _SETTERS: list[tuple[str, str, Callable[[Any], Any], Any]] = [
     ("sys", "set_int_max_str_digits", lambda it: it.get_int_max_str_digits(), 4_300),
 ]
 LIBRARIES = frozenset(_BY_MODULE)
-COVERED = frozenset(name.partition(".")[0] for name in LIBRARIES)  # The libraries whose settings are known.
 # The modules of the standard library that have a registry which is not among the known settings.
 REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
 MODULES = LIBRARIES | {module for module, *_ in _SETTERS}

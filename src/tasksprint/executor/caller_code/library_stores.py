@@ -15,9 +15,10 @@ from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.trial_copies import digest
-from tasksprint.worker.settings import COVERED, REGISTRIES
+from tasksprint.worker.settings import LIBRARIES, REGISTRIES
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
+COVERED = frozenset(name.partition(".")[0] for name in LIBRARIES)  # The libraries whose settings are known.
 _OF_PROCESS = frozenset(name.partition(".")[0] for name in transient.HANDLE_MODULES)
 
 

@@ -172,6 +172,9 @@ class ModuleState:
             yield
         finally:
             self._records.postponed = None
+            for number, holder, flag, blank in self._flags.done_by_initializer():
+                value = self._chosen(number, flag, self._records[number].fields[flag], blank, is_first=False)
+                self._set(number, layout.fields_of(holder), {flag: value})
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}

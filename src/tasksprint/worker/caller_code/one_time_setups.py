@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import builtins
 import sys
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import reduce
@@ -47,7 +48,8 @@ class _Setup:
             owner, value = (reduce(_part, steps, scope.get(path[0])) for steps in (path[1:-1], path[1:]))
             is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
             self.inputs.update(path[: -1 if action == ASSIGNS else None])
-            self.asks_library |= action == CALLS and not is_own and path[0] in namespace.keys() - local
+            is_clock = value is time.time or value is time.perf_counter  # Its reading is valid in another process.
+            self.asks_library |= action == CALLS and not (is_own or is_clock) and path[0] in namespace.keys() - local
             if is_own and action in (CALLS, DROPS):
                 if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self.entered:
                     self.entered.add(code)
@@ -102,6 +104,8 @@ def _results_left(
     data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
     is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
     is_local = is_local and all(_is_of_process(records[it].signature) for it in parts)
+    # Release 0.4 sends the script's value after `key = key or uuid4()`, and programs may rely on that.
+    is_local &= not any(it.action == ASSIGNS and it.arguments == (it.path,) for it in setup.body)
     # The hash of a string differs in each process.
     is_local |= name == "__hash__" or any(map(bytecode.uses_hash, setup.entered))
     has_others = setup.has_others or not all(map(is_sendable, parts))

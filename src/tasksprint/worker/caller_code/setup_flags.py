@@ -2,7 +2,8 @@
 
 Examples are `if not state.done:`, `if not cls._ready:` and `if name not in SEEN:`. Release 0.4 copies such a flag, and
 programs rely on that where the setup writes a file or loads data. So a worker runs it again only if all that it does is
-to change something in the process that no copy would have, such as a registry or a database in memory.
+to change a registry of the standard library or a database in memory, which a worker would certainly lack. A call of
+another library does not count. Its effect may have been copied, and repeating it may undo the script's later changes.
 """
 
 from __future__ import annotations
@@ -15,7 +16,6 @@ from inspect import getattr_static
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker import settings
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.object_graph import Records
@@ -23,11 +23,10 @@ from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user
 from tasksprint.worker.pickling import effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
-from tasksprint.worker.pickling.module_locations import is_user_module, location_of
+from tasksprint.worker.settings import REGISTRIES
 
-# What a step of a setup does: it sets the flag, has an effect that a worker certainly lacks, has one in a library that
-# a worker may lack, or does anything else that lasts.
-_SETS_FLAG, _IS_LOST, _MAY_BE_LOST, _OTHER = range(4)
+# What a step of a setup changes: the flag, a registry, or anything else. A database in memory stands for itself.
+_FLAG, _REGISTRY, _OTHER = range(3)
 
 
 class Flag(NamedTuple):
@@ -45,6 +44,10 @@ class Flag(NamedTuple):
     @property
     def is_container(self) -> bool:
         return type(self.blank) in (dict, list, set)
+
+    @property
+    def is_filled(self) -> bool:
+        return self.is_container and bool(self.blank)
 
     def is_on(self, code: Code, path: Path) -> bool:
         """Return whether a path in some code leads to the field, or through it."""
@@ -71,6 +74,7 @@ class SetupFlags:
         self.users = users
         self._copied = defaultdict[object, list[Flag]](list)  # By name. A later module may have a setup for one.
         self._modules = set[str]()  # Those for which they have been checked again.
+        self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
 
     def leaves(self, flag: Flag) -> bool:
         """Return whether this worker keeps its blank flag. Warn if it will lack the effects of a setup."""
@@ -89,28 +93,35 @@ class SetupFlags:
                 flag.blank.clear()
             layout.set_field(flag.holder, flag.step, flag.blank)
 
+    def done_by_initializer(self) -> list[Flag]:
+        """Return the flags that are still blank, although the database of their setup has been filled."""
+        filled = (flag for flag, database, state in self._databases if transient.state_of_handle(database) != state)
+        return [it for it in filled if layout.follow(it.holder, [it.step]) is it.blank and not it.is_filled]
+
     def _is_left(self, flag: Flag) -> bool:
         users, found, is_repeatable = self.users, [], True
         for code in (it for it in users.functions_with(flag.name) if it.scope["__name__"] in sys.modules):
             if lines := {each.lines.start for each in code.effects if flag.is_read_by(code, each)}:
                 blocks = (block for test, block in effects.conditional(code.code) if test.lines.start in lines)
-                kinds = ((it, {_kind(*each, flag) for each in _steps(code, it, {code.code})}) for it in blocks)
-                own = [(code, block, its) for block, its in kinds if _SETS_FLAG in its]
+                changes = ((it, {_changed_by(*each, flag) for each in _steps(code, it, {code.code})}) for it in blocks)
+                own = [(code, block, changed) for block, changed in changes if _FLAG in changed]
                 found += own
                 is_repeatable &= bool(own)  # Otherwise this function relies on a setup that may not run before it.
-        if not any(its & {_IS_LOST, _MAY_BE_LOST} for *_, its in found):
+        if not (lacking := [code for code, _, changed in found if changed - {None, _FLAG, _OTHER}]):
             return False
         route, uses = (*users.route_of(flag.number), flag.step), users.records.uses
         if users.is_among(route, uses.written):
             return False
         has_self = issubclass(type(flag.holder), type)
-        for code, block, its in found:
-            is_repeatable &= _OTHER not in its and not has_input(users, code, block, has_self=has_self)
-        if is_repeatable and not users.is_among(route, uses.in_functions):
-            return True
-        for code in (code for code, _, its in found if _IS_LOST in its):
-            warn(users.records, code)
-        return False
+        for code, block, changed in found:
+            is_repeatable &= _OTHER not in changed and not has_input(users, code, block, has_self=has_self)
+        # For a key, the script's functions are known only to use its dict.
+        if not is_repeatable or users.is_among(route[:-1] if type(flag.step) is tuple else route, uses.in_functions):
+            warn(users.records, lacking[0])
+            return False
+        databases = {each for *_, changed in found for each in changed} - {None, _FLAG, _REGISTRY}
+        self._databases += ((flag, each, transient.state_of_handle(each)) for each in databases)
+        return True
 
 
 def has_input(users: FieldUsers, function: Code, body: list[Effect], *, has_self: bool) -> bool:
@@ -144,12 +155,12 @@ def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[
             yield from _steps(callee, callee.effects, entered)
 
 
-def _kind(code: Code, effect: Effect, flag: Flag) -> int | None:
+def _changed_by(code: Code, effect: Effect, flag: Flag) -> object:
     action, path = effect[:2]
     if action not in (ASSIGNS, DROPS):
         return None
     if flag.is_on(code, path):
-        return _SETS_FLAG
+        return _FLAG
     is_local, first = path[0] in effects.local_variables(code.code), code.definitions.get(path[0])
     found, source = code.objects_on(path), first.arguments[0] if is_local and first and first.arguments else ()
     is_new = is_local and (type(found[1]) is Instance or source == ("",))
@@ -157,21 +168,12 @@ def _kind(code: Code, effect: Effect, flag: Flag) -> int | None:
         return None if is_new or (is_local and not path[1:]) else _OTHER
     if (is_new and path[-1] in effects.CONTAINER_METHODS) or path == ("print",) or is_output(*found[-2:]):
         return None
-    if any(map(transient.is_in_memory, found + code.objects_on(source or path))):  # A cursor comes from its database.
-        return _IS_LOST
-    is_imported = is_local and first and first.action == effects.IMPORTS
-    return _kind_of_call(code, effect, first.path[0] if first and is_imported else _module_of(found[1]))
-
-
-def _kind_of_call(code: Code, call: Effect, module: str) -> int:
-    top = module.partition(".")[0].lstrip("_")
-    if not top or effects.RESULT in call.path or top in settings.COVERED or top in sys.stdlib_module_names:
-        is_registry = top in settings.REGISTRIES - {"builtins"} and effects.RESULT not in call.path
-        return _IS_LOST if is_registry else _OTHER
-    # A function that gets data, or only constants such as the name of a command, may act outside the process.
-    given = [callable(code.value_of(each)) for each in call.arguments if type(each[0]) is not tuple]
-    is_registration = all(given) and (bool(given) or not call.arguments)
-    return _MAY_BE_LOST if is_registration and not is_user_module(top, location_of(top)) else _OTHER
+    for each in found + code.objects_on(source or path):  # A cursor comes from its database.
+        if set(transient.database_files(each)) == {""}:
+            return each
+    module = first.path[0] if is_local and first and first.action == effects.IMPORTS else _module_of(found[1])
+    is_registry = module.partition(".")[0].lstrip("_") in REGISTRIES - {"builtins"} and effects.RESULT not in path
+    return _REGISTRY if is_registry else _OTHER
 
 
 def _module_of(value: Any) -> str:

@@ -91,21 +91,19 @@ def state_of_handle(handle: Any) -> object:
     with suppress(Exception):
         if isinstance(handle, io.IOBase) and not handle.writable():
             return handle.tell() or None
-        if is_in_memory(handle):
+        if (files := database_files(handle))[:1] == [""]:
             return list(islice(handle.iterdump(), ROWS_MAX))[1:-1] or None
-        if _is_database(handle):
+        if files:
             return handle.execute("SELECT name FROM sqlite_temp_master").fetchall() or None
     return None
 
 
-def is_in_memory(handle: Any) -> bool:
+def database_files(handle: Any) -> list[str]:
+    """Return the main file and the attached ones if this is an open SQLite database. One in memory has the name ""."""
     with suppress(Exception):
-        return _is_database(handle) and not handle.execute("PRAGMA database_list").fetchone()[2]
-    return False
-
-
-def _is_database(handle: Any) -> bool:
-    return issubclass(type(handle), getattr(sys.modules.get("sqlite3"), "Connection", ()))
+        if issubclass(type(handle), getattr(sys.modules.get("sqlite3"), "Connection", ())):
+            return [row[2] for row in handle.execute("PRAGMA database_list")]
+    return []
 
 
 @lru_cache(1024)
