@@ -103,3 +103,18 @@ def test_a_key_or_a_time_from_first_use_is_the_scripts_as_in_release_0_4(tmp_pat
     (tmp_path / "lab.py").write_text(f"import time, uuid\nKEY = None\ndef look():\n global KEY\n {line}\n return KEY")
     first, second = script(tmp_path, CALL.format(None)).stdout.split()
     assert first == second
+
+
+HOLDING_DATA = {
+    "attribute": ("class S: a = None\ndef get():\n if S.a is None: EFFECT; S.a = []\n return S.a", "get().append"),
+    "set": ("S = set()\ndef get():\n if 0 not in S: EFFECT; S.add(0)\n return S", "S.add"),
+}  # fmt: skip
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("kind", HOLDING_DATA)
+def test_the_scripts_change_to_the_data_in_a_flag_arrives(tmp_path, kind):
+    module, change = HOLDING_DATA[kind]
+    (tmp_path / "lab.py").write_text(START + module.replace("EFFECT", "mimetypes.init()"))
+    check = "print(7 in tasksprint.Executor(1).submit(lab.get).result())"
+    assert script(tmp_path, f"import lab, tasksprint\nlab.get()\nlab.{change}(7)\n{check}").stdout == "True\n"

@@ -25,8 +25,9 @@ from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, Effect, Pa
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.settings import REGISTRIES
 
-# What a step of a setup changes: the flag, a registry, or anything else. A database in memory stands for itself.
-_FLAG, _REGISTRY, _OTHER = range(3)
+# What a step of a setup changes: the flag, data in the flag's place, a registry, or anything else. A database in memory
+# stands for itself.
+_FLAG, _DATA, _REGISTRY, _OTHER = range(4)
 
 
 class Flag(NamedTuple):
@@ -104,19 +105,20 @@ class SetupFlags:
             if lines := {each.lines.start for each in code.effects if flag.is_read_by(code, each)}:
                 blocks = (block for test, block in effects.conditional(code.code) if test.lines.start in lines)
                 changes = ((it, {_changed_by(*each, flag) for each in _steps(code, it, {code.code})}) for it in blocks)
-                own = [(code, block, changed) for block, changed in changes if _FLAG in changed]
+                own = [(code, block, changed) for block, changed in changes if changed & {_FLAG, _DATA}]
                 found += own
                 is_repeatable &= bool(own)  # Otherwise this function relies on a setup that may not run before it.
-        if not (lacking := [code for code, _, changed in found if changed - {None, _FLAG, _OTHER}]):
+        if not (lacking := [code for code, _, changed in found if changed - {None, _FLAG, _DATA, _OTHER}]):
             return False
         route, uses = (*users.route_of(flag.number), flag.step), users.records.uses
         if users.is_among(route, uses.written):
             return False
         has_self = issubclass(type(flag.holder), type)
         for code, block, changed in found:
-            is_repeatable &= _OTHER not in changed and not has_input(users, code, block, has_self=has_self)
-        # For a key, the script's functions are known only to use its dict.
-        if not is_repeatable or users.is_among(route[:-1] if type(flag.step) is tuple else route, uses.in_functions):
+            is_repeatable &= not changed & {_DATA, _OTHER} and not has_input(users, code, block, has_self=has_self)
+        # The script may have added to a container. For a key, its functions are known only to use the dict.
+        names = uses.mentioned if flag.is_container else uses.in_functions
+        if not is_repeatable or users.is_among(route[:-1] if type(flag.step) is tuple else route, names):
             warn(users.records, lacking[0])
             return False
         databases = {each for *_, changed in found for each in changed} - {None, _FLAG, _REGISTRY}
@@ -160,7 +162,8 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> object:
     if action not in (ASSIGNS, DROPS):
         return None
     if flag.is_on(code, path):
-        return _FLAG
+        is_constant = bool(effect.arguments) and type(effect.arguments[0][0]) is tuple
+        return _FLAG if is_constant or type(flag.blank) is set else _DATA
     is_local, first = path[0] in effects.local_variables(code.code), code.definitions.get(path[0])
     found, source = code.objects_on(path), first.arguments[0] if is_local and first and first.arguments else ()
     is_new = is_local and (type(found[1]) is Instance or source == ("",))
