@@ -52,12 +52,57 @@ def test_the_effect_of_a_setup_is_there_once(tmp_path, effect):
 
 @pytest.mark.warns
 @pytest.mark.parametrize(
-    ("other_work", "reader"), [("; ROWS.append(1)", ""), ("", "\ndef check():\n assert S['done']")]
+    ("other_work", "reader"),
+    [("; ROWS.append(1)", "pass"), ("", "assert S['done']"), ("", "return str(S)"), ("", "print(*S.items()); setup()")],
 )
 def test_a_setup_that_can_be_neither_copied_nor_repeated_causes_a_warning(tmp_path, other_work, reader):
-    done = run(tmp_path, {"key": FORMS["key"] + reader}, EFFECTS["registry"][0] + other_work, "S['done']")
+    forms = {"key": f"{FORMS['key']}\ndef check():\n {reader}"}
+    done = run(tmp_path, forms, EFFECTS["registry"][0] + other_work, "S['done']")
     assert done.stdout == "{True} {'of_key': True}\n"
     assert done.stderr.count("has run the one-time setup in of_key.setup") == 1
+
+
+def test_a_setup_is_repeated_if_no_function_can_see_its_blank_flag(tmp_path):
+    forms = {
+        "after_setup": FORMS["key"] + "\ndef check():\n setup()\n return S['done'], str(S)",
+        "other_key": FORMS["new_key"] + "\ndef check():\n return S['other'], S.get('other')",
+        "many_keys": FORMS["new_key"].replace("{'other': 1}", "dict.fromkeys(map(str, range(499)))"),
+        "reader_in_other_class": "class S:\n done = False\n def check(self): return self.done",
+        "same_class_name": FORMS["cls"],
+    }
+    forms["reader_in_other_class"] += "\ndef setup(): EFFECT"
+    done = run(tmp_path, forms, *EFFECTS["registry"])
+    assert (done.stdout, done.stderr) == (f"{{1}} { {f'of_{name}': 1 for name in forms} }\n", "")
+
+
+STATE = """
+SEEN = set()
+def note(item):
+    if item not in SEEN: SEEN.add(item)
+def prepare(): note(OWN.pop())
+OWN = ["of the worker", "of the script"]
+"""
+LATE_SETUP = """
+import mimetypes, state
+def look():
+    if "ready" not in state.SEEN: mimetypes.init(); state.SEEN.add("ready")
+    return sorted(state.SEEN)
+"""
+LATE_CALL = """
+import state, tasksprint
+def call():
+    import lab
+    return lab.look()
+state.prepare(), call()
+print(tasksprint.Executor(1, initializer=state.prepare).submit(call).result())
+"""
+
+
+@pytest.mark.warns
+def test_a_set_that_is_a_flag_keeps_the_items_that_other_functions_have_added(tmp_path):
+    (tmp_path / "state.py").write_text(STATE)
+    (tmp_path / "lab.py").write_text(LATE_SETUP)
+    assert script(tmp_path, LATE_CALL).stdout == "['of the script', 'of the worker', 'ready']\n"
 
 
 LAB = """

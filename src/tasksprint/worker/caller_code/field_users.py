@@ -65,6 +65,12 @@ class FieldUsers:
         """Return whether the script, even outside its functions, or a function of a module may call a function."""
         return self.is_among(function, self.records.uses.mentioned) or any(self.functions(function))
 
+    def may_have_input(self, function: Code, block: list[effects.Effect], *, has_self: bool) -> bool:
+        """Return whether the script may have given a function the arguments that a block in it uses."""
+        parameters = function.code.co_varnames[has_self : function.code.co_argcount + function.code.co_kwonlyargcount]
+        is_called = self.is_among(owners.route_to(function), self.records.uses.mentioned)
+        return is_called and any(each.path[0] in parameters for each in block)
+
     def functions_with(self, name: object) -> Iterator[Code]:
         for module, each in self.code.functions_with(name):
             yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)

@@ -487,7 +487,7 @@ class ModuleState:
         is_compared = old is None and self._is_original(number)
         if is_compared and (keys := self._own_values.own_keys(number, own, self._objects)):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
-        left = self._left_to_worker(number) if old is None else set()
+        left = self._left_to_worker(number, own) if is_compared else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
             wanted = {step: it for step, it in wanted.items() if not layout.is_same_atom(it, old.fields.get(step, own))}
@@ -593,14 +593,12 @@ class ModuleState:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
         return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
 
-    def _left_to_worker(self, number: int) -> set[Step]:
+    def _left_to_worker(self, number: int, own: dict[Step, Any]) -> set[Step]:
         def is_sendable(part: int) -> bool:
             self._find(part)
             return not self._obstacle(part)
 
-        if not self._is_original(number):
-            return set()
-        return one_time_setups.left_to_worker(self._flags, number, self._objects[number], is_sendable)
+        return one_time_setups.left_to_worker(self._flags, number, self._objects[number], own, is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

@@ -18,15 +18,15 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code import owners, setup_flags
+from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import Code
-from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
+from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, is_output, warn
 from tasksprint.worker.pickling import bytecode, effects, layout, transient, trial_copies
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, RETURNS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, RETURNS, TESTS, Effect
 from tasksprint.worker.pickling.layout import MISSING, Step
 
-KEYS_MAX = 100  # The keys of a larger dict are data, and none is taken for a flag.
+NEW_KEYS_MAX = 100  # If the script has set more keys of a dict, they are data, and none is taken for a flag.
 
 
 class _Setup:
@@ -56,7 +56,7 @@ class _Setup:
                     self._read(code, effects.of(code))
             elif action == IMPORTS or path[0] in local:  # A new object becomes a result only by an assignment.
                 self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in CONTAINER_METHODS)
-            elif action == ASSIGNS or (action == DROPS and not setup_flags.is_output(owner, value)):
+            elif action == ASSIGNS or (action == DROPS and not is_output(owner, value)):
                 is_global = is_module and (path[0] in namespace or action == ASSIGNS)
                 is_rebound = action == ASSIGNS and len(path) == 1
                 is_field = len(path) > 1 and (path[0] in instance or (is_global and not _is_module(scope.get(path[0]))))
@@ -74,31 +74,34 @@ def _part(value: Any, step: Any) -> Any:
     return getattr_static(value, step, None) if isinstance(step, str) else None
 
 
-def left_to_worker(others: SetupFlags, number: int, holder: Any, is_sendable: Callable[[int], bool]) -> set[Step]:
-    """Return the fields of an object that a setup has filled in the script, and will fill in this worker."""
-    users = others.users
-    records, own, left, is_module = users.records, layout.fields_of(holder), set[Step](), _is_module(holder)
-    steps = (it for it in records[number].fields if type(it) is str or len(records[number].fields) <= KEYS_MAX)
-    if not (flags := {step for step in steps if _has_run(records, number, own, step)}):
-        return left
+def left_to_worker(
+    setup_flags: SetupFlags, number: int, holder: Any, own: dict[Step, Any], is_sendable: Callable[[int], bool]
+) -> set[Step]:
+    """Return those of an object's `own` fields that a setup has filled in the script, and will fill in this worker."""
+    users, left, is_module = setup_flags.users, set[Step](), _is_module(holder)
+    record = users.records[number]
+    flags = {step for step in record.fields if _has_run(users.records, number, own, step)}
+    if len(keys := {step for step in flags if type(step) is not str}) > NEW_KEYS_MAX:
+        flags -= keys
     module = holder.__name__ if is_module else type(holder).__module__
-    if records[number].kind in (graph.ROOT, graph.OBJECT) and module in users.code.modules:
+    if flags and record.kind in (graph.ROOT, graph.OBJECT) and module in users.code.modules:
         plain = {step for step in flags if step in own and type(own[step]) is not set}
-        functions = (it for it in users.code.functions(module) if not plain.isdisjoint([it.co_name, *it.co_names]))
-        for function, flag, body in ((each, *it) for each in functions for it in _guarded(each, is_module=is_module)):
-            if flag in plain and (flag != function.co_name or callable(own[flag])):
-                flags.discard(flag)
-                setup = _Setup(holder, vars(sys.modules[module]), function, body)
-                left |= _results_left(users, number, setup, flag, is_sendable)
-    return left.union(it for it in flags - left if others.leaves(Flag(number, holder, it, own.get(it, MISSING))))
+        for function in users.code.functions(module):
+            for flag, body in _guarded(function, plain, is_module=is_module):
+                if flag != function.co_name or callable(own[flag]):
+                    flags.discard(flag)
+                    setup = _Setup(holder, vars(sys.modules[module]), function, body)
+                    left |= _results_left(users, number, own, setup, flag, is_sendable)
+    others = (Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left)
+    return left.union(each.step for each in others if setup_flags.stays_blank(each))
 
 
 def _results_left(
-    users: FieldUsers, number: int, setup: _Setup, flag: str, is_sendable: Callable[[int], bool]
+    users: FieldUsers, number: int, own: dict[Step, Any], setup: _Setup, flag: str, is_sendable: Callable[[int], bool]
 ) -> set[str]:
     """Return the results of a setup with a plain flag if this worker should run it, and otherwise nothing."""
     records, results, function, is_module = users.records, setup.results, setup.function, _is_module(setup.holder)
-    own, intent, name = layout.fields_of(setup.holder), records.snapshot.intent, function.code.co_name
+    intent, name = records.snapshot.intent, function.code.co_name
     parts = [part for it in results if (part := records.part(number, it)) is not None]
     # A plain value, a generator or a handle from a library alone may describe the process or the machine.
     data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
@@ -116,10 +119,10 @@ def _results_left(
     named = {it for it in results if not is_module or f"{setup.holder.__name__}.{it}" in intent.qualified}
     is_changed = any(users.is_among((*users.route_of(number), it), records.uses.written) for it in named)
     is_changed |= bool(is_module and named - intent.in_functions)
-    if is_lazy and not is_changed and not setup_flags.has_input(users, function, setup.body, has_self=not is_module):
+    if is_lazy and not is_changed and not users.may_have_input(function, setup.body, has_self=not is_module):
         return results
     if has_others or (flag == name and is_lazy and results):
-        setup_flags.warn(records, function)
+        warn(records, function)
     return set()
 
 
@@ -144,9 +147,11 @@ def _has_run(records: graph.Records, number: int, own: dict[Step, Any], step: St
     return is_unset or (type(value) in (dict, list) and not value and is_filled)
 
 
-def _guarded(function: CodeType, *, is_module: bool) -> Iterator[tuple[str, list[Effect]]]:
-    """Yield each flag that the function tests, and the effects that depend on it. A cache is its own flag."""
-    if is_module:
+def _guarded(function: CodeType, flags: set[Step], *, is_module: bool) -> Iterator[tuple[str, list[Effect]]]:
+    """Yield each of the flags that a function tests, and the effects that depend on it. A cache is its own flag."""
+    if is_module and function.co_name in flags:
         yield function.co_name, effects.of(function)
     holder = () if is_module else function.co_varnames[:1]
-    yield from ((test.path[-1], block) for test, block in effects.conditional(function) if test.path[:-1] == holder)
+    for each in () if flags.isdisjoint(function.co_names) else effects.of(function):
+        if each.action == TESTS and each.path[:-1] == holder and each.path[-1] in flags:
+            yield each.path[-1], effects.guarded_at(function, each.lines.start)

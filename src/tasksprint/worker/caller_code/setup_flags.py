@@ -16,18 +16,22 @@ from inspect import getattr_static
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.object_graph import Records
 from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user_scope
 from tasksprint.worker.pickling import effects, layout, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, Effect, Path
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, TESTS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.settings import REGISTRIES
 
-# What a step of a setup changes: the flag, data in the flag's place, a registry, or anything else. A database in memory
-# stands for itself.
-_FLAG, _DATA, _REGISTRY, _OTHER = range(4)
+# What a step of a setup changes. _DATA is in the flag's place, and a _DATABASE is in memory.
+_NOTHING, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(6)
+
+
+class _Setup(NamedTuple):
+    function: Code
+    block: list[Effect]  # It starts with the test of the flag, and sets it.
+    changes: set[int]
 
 
 class Flag(NamedTuple):
@@ -55,7 +59,8 @@ class Flag(NamedTuple):
         if self.step not in path:
             return False
         kinds = self.holder.__mro__ if issubclass(type(self.holder), type) else ()
-        is_method = any(code.code.co_qualname.startswith(f"{each.__qualname__}.") for each in kinds)
+        name = f"{code.scope['__name__']}:{code.code.co_qualname}"
+        is_method = any(name.startswith(f"{each.__module__}:{each.__qualname__}.") for each in kinds)
         if is_method and path[0] in ("type", *code.code.co_varnames[:1]):
             return True
         found, at = code.objects_on(path), path.index(self.step)
@@ -66,7 +71,8 @@ class Flag(NamedTuple):
         if effect.action == ASSIGNS:
             return False
         paths = (effect.path[:-1] or ("",), *effect.arguments) if effect.action == CALLS else [effect.path]
-        is_named = ((self.name,),) in effect.arguments or type(self.step) is tuple
+        has_key = effect.action == CALLS and any(type(each[0]) is tuple for each in effect.arguments[:1])
+        is_named = ((self.name,),) in effect.arguments or (type(self.step) is tuple and not has_key)
         return self.is_on(code, effect.path) or (is_named and any(self.is_on(code, (*it, self.step)) for it in paths))
 
 
@@ -77,11 +83,11 @@ class SetupFlags:
         self._modules = set[str]()  # Those for which they have been checked again.
         self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
 
-    def leaves(self, flag: Flag) -> bool:
-        """Return whether this worker keeps its blank flag. Warn if it will lack the effects of a setup."""
-        if not (is_left := self._is_left(flag)):
+    def stays_blank(self, flag: Flag) -> bool:
+        """Decide whether this worker keeps its blank flag, and so runs the setup."""
+        if not (is_repeated := self._is_repeated(flag)):
             self._copied[flag.name].append(flag)
-        return is_left
+        return is_repeated
 
     def reset_for(self, module: str) -> None:
         """Reset the flags that were copied before a module was imported, and must be blank for its setups."""
@@ -89,7 +95,7 @@ class SetupFlags:
             return
         self._modules.add(module)
         names = [it for it in self._copied if any(home == module for home, _ in self.users.code.functions_with(it))]
-        for flag in filter(self.leaves, [each for name in names for each in self._copied.pop(name)]):
+        for flag in filter(self.stays_blank, [each for name in names for each in self._copied.pop(name)]):
             if flag.is_container:
                 flag.blank.clear()
             layout.set_field(flag.holder, flag.step, flag.blank)
@@ -99,38 +105,52 @@ class SetupFlags:
         filled = (flag for flag, database, state in self._databases if transient.state_of_handle(database) != state)
         return [it for it in filled if layout.follow(it.holder, [it.step]) is it.blank and not it.is_filled]
 
-    def _is_left(self, flag: Flag) -> bool:
-        users, found, is_repeatable = self.users, [], True
-        for code in (it for it in users.functions_with(flag.name) if it.scope["__name__"] in sys.modules):
-            if lines := {each.lines.start for each in code.effects if flag.is_read_by(code, each)}:
-                blocks = (block for test, block in effects.conditional(code.code) if test.lines.start in lines)
-                changes = ((it, {_changed_by(*each, flag) for each in _steps(code, it, {code.code})}) for it in blocks)
-                own = [(code, block, changed) for block, changed in changes if changed & {_FLAG, _DATA}]
-                found += own
-                is_repeatable &= bool(own)  # Otherwise this function relies on a setup that may not run before it.
-        if not (lacking := [code for code, _, changed in found if changed - {None, _FLAG, _DATA, _OTHER}]):
+    def _is_repeated(self, flag: Flag) -> bool:
+        """Return whether a flag's setups can run again. Warn if they cannot, and the worker lacks their effects."""
+        users, setups = self.users, list(self._setups(flag))
+        if not (lacking := [each for each in setups if each.changes & {_REGISTRY, _DATABASE}]):
             return False
         route, uses = (*users.route_of(flag.number), flag.step), users.records.uses
         if users.is_among(route, uses.written):
             return False
-        has_self = issubclass(type(flag.holder), type)
-        for code, block, changed in found:
-            is_repeatable &= not changed & {_DATA, _OTHER} and not has_input(users, code, block, has_self=has_self)
-        # The script may have added to a container. For a key, its functions are known only to use the dict.
-        names = uses.mentioned if flag.is_container else uses.in_functions
-        if not is_repeatable or users.is_among(route[:-1] if type(flag.step) is tuple else route, names):
-            warn(users.records, lacking[0])
+        # Code that uses a dict may see all of its keys, and the script may have added to a container.
+        whole, has_self = route[:-1] if type(flag.step) is tuple else route, issubclass(type(flag.holder), type)
+        readers = (each for step in {whole[-1], flag.step} for each in self._functions_with(step))
+        if (
+            len(lacking) < len(setups)
+            or any(each.changes & {_DATA, _OTHER} for each in setups)
+            or any(users.may_have_input(each.function, each.block, has_self=has_self) for each in setups)
+            or users.is_among(whole, uses.mentioned if flag.is_container else uses.in_functions)
+            or any(_reads_early(each, flag, setups) for each in readers)
+        ):
+            warn(users.records, lacking[0].function)
             return False
-        databases = {each for *_, changed in found for each in changed} - {None, _FLAG, _REGISTRY}
+        databases = {_database_of(*step) for each in setups for step in _steps(each.function, each.block)} - {None}
         self._databases += ((flag, each, transient.state_of_handle(each)) for each in databases)
         return True
 
+    def _setups(self, flag: Flag) -> Iterator[_Setup]:
+        for code in self._functions_with(flag.step):
+            lines = {each.lines.start for each in code.effects if flag.is_read_by(code, each)}
+            for line in lines.intersection(each.lines.start for each in code.effects if each.action == TESTS):
+                block = effects.guarded_at(code.code, line)
+                if (changes := {_changed_by(*each, flag) for each in _steps(code, block)}) & {_FLAG, _DATA}:
+                    yield _Setup(code, block, changes)
 
-def has_input(users: FieldUsers, function: Code, body: list[Effect], *, has_self: bool) -> bool:
-    """Return whether the script may have given a setup the arguments that it uses."""
-    code, route = function.code, owners.route_to(function)
-    parameters = code.co_varnames[has_self : code.co_argcount + code.co_kwonlyargcount]
-    return users.is_among(route, users.records.uses.mentioned) and any(each.path[0] in parameters for each in body)
+    def _functions_with(self, step: Step) -> Iterator[Code]:
+        return (it for it in self.users.functions_with(effects.name_of(step)) if it.scope["__name__"] in sys.modules)
+
+
+def _reads_early(code: Code, flag: Flag, setups: list[_Setup]) -> bool:
+    """Return whether a function reads a flag before it has run or called one of its setups."""
+    starts = {each.block[0].lines.start for each in setups if each.function.code == code.code}
+    for each in code.effects:
+        callee = code.callee(each) if each.action in (CALLS, DROPS) else None
+        if each.lines.start in starts or (callee and any(it.function.code == callee.code for it in setups)):
+            return False
+        if flag.is_read_by(code, each):
+            return True
+    return False
 
 
 def warn(records: Records, function: Code) -> None:
@@ -146,8 +166,9 @@ def is_output(holder: Any, called: Any) -> bool:
     return is_logging or called is print or called is time.sleep
 
 
-def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
+def _steps(code: Code, block: list[Effect], entered: set[CodeType] | None = None) -> Iterator[tuple[Code, Effect]]:
     """Yield some effects, with those of the user's functions in place of their calls."""
+    entered = entered or {code.code}
     for each in block:
         callee = code.callee(each) if each.action in (CALLS, DROPS) else None
         if callee is None or not is_user_scope(callee.scope):
@@ -157,26 +178,37 @@ def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[
             yield from _steps(callee, callee.effects, entered)
 
 
-def _changed_by(code: Code, effect: Effect, flag: Flag) -> object:
+def _changed_by(code: Code, effect: Effect, flag: Flag) -> int:
     action, path = effect[:2]
     if action not in (ASSIGNS, DROPS):
-        return None
+        return _NOTHING
     if flag.is_on(code, path):
         is_constant = bool(effect.arguments) and type(effect.arguments[0][0]) is tuple
         return _FLAG if is_constant or type(flag.blank) is set else _DATA
     is_local, first = path[0] in effects.local_variables(code.code), code.definitions.get(path[0])
-    found, source = code.objects_on(path), first.arguments[0] if is_local and first and first.arguments else ()
-    is_new = is_local and (type(found[1]) is Instance or source == ("",))
+    found = code.objects_on(path)
+    is_new = is_local and (type(found[1]) is Instance or _source_of(code, path) == ("",))
     if action == ASSIGNS:
-        return None if is_new or (is_local and not path[1:]) else _OTHER
+        return _NOTHING if is_new or (is_local and not path[1:]) else _OTHER
     if (is_new and path[-1] in effects.CONTAINER_METHODS) or path == ("print",) or is_output(*found[-2:]):
-        return None
-    for each in found + code.objects_on(source or path):  # A cursor comes from its database.
-        if set(transient.database_files(each)) == {""}:
-            return each
+        return _NOTHING
+    if _database_of(code, effect) is not None:
+        return _DATABASE
     module = first.path[0] if is_local and first and first.action == effects.IMPORTS else _module_of(found[1])
     is_registry = module.partition(".")[0].lstrip("_") in REGISTRIES - {"builtins"} and effects.RESULT not in path
     return _REGISTRY if is_registry else _OTHER
+
+
+def _source_of(code: Code, path: Path) -> Path:
+    """Return what a path's variable is first assigned if that is local, and otherwise the path."""
+    first = code.definitions.get(path[0]) if path[0] in effects.local_variables(code.code) else None
+    return first.arguments[0] if first and first.arguments else path
+
+
+def _database_of(code: Code, effect: Effect) -> Any:
+    """Return the database in memory that a statement uses, directly or through a cursor."""
+    found = code.objects_on(effect.path) + code.objects_on(_source_of(code, effect.path))
+    return next((it for it in found if effect.action == DROPS and set(transient.database_files(it)) == {""}), None)
 
 
 def _module_of(value: Any) -> str:

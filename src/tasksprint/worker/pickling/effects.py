@@ -7,7 +7,7 @@ is at hand even if the source is missing or has been edited.
 from __future__ import annotations
 
 import dis
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache, partial
 from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import takewhile
@@ -90,7 +90,8 @@ def _of(code: CodeType, package: str) -> list[Effect]:
         last = (step.opname.startswith("CALL") and step.positions and step.positions.end_lineno) or line
         reader.lines = range(line, max([last, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
         reader.found += (Effect(IMPORTS, each, reader.lines) for each in imported_at(steps, at, package))
-        kept = [[*each] for each in stacks] if step.opname.endswith("_OR_POP") else None  # Python 3.11 has these.
+        # Python 3.11's JUMP_IF_TRUE_OR_POP and JUMP_IF_FALSE_OR_POP leave the stack as it is if they jump.
+        kept = [[*each] for each in stacks] if step.opname.endswith("_OR_POP") else None
         reader.execute(step, stacks, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
         if is_jump:
             surplus = dis.stack_effect(step.opcode, step.arg, jump=True) - _stack_effect(step)
@@ -100,7 +101,10 @@ def _of(code: CodeType, package: str) -> list[Effect]:
 
 
 def _merged(stacks: list[list[_Value]]) -> list[list[_Value]]:
-    """Return as few stacks as have each value at each height. Those of an exception handler may have other sizes."""
+    """Return the fewest stacks that keep every alternative of each slot, so that their number cannot multiply.
+
+    A stack of another size than the first comes from an exception handler, and is dropped.
+    """
     slots = [list(dict.fromkeys(it)) for it in zip(*(it for it in stacks if len(it) == len(stacks[0])), strict=True)]
     return [[each[at % len(each)] for each in slots] for at in range(max(map(len, slots), default=1))]
 
@@ -120,15 +124,14 @@ def uses_arguments(code: CodeType, assignment: Effect) -> bool:
     return bool(parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
 
 
-def conditional(code: CodeType) -> Iterator[tuple[Effect, list[Effect]]]:
-    """Yield each test, and the effects that depend on it. After `if done: return`, those are all the others."""
+def guarded_at(code: CodeType, line: int) -> list[Effect]:
+    """Return the tests in a line, and what depends on them. After `if done: return`, that is all the rest."""
     found = of(code)
-    for at, test in enumerate(found):
-        if test.action == TESTS:
-            # In `if link is None or pid != os.getpid():`, the block belongs to the last test.
-            end = max(it.lines.stop for it in found[at:] if it.action == TESTS and it.lines.start == test.lines.start)
-            block = [each for each in found[at:] if test.lines.start <= each.lines.start < end]
-            yield test, found[at:] if block[-1].action == RETURNS else block
+    tests = [at for at, each in enumerate(found) if each.action == TESTS and each.lines.start == line]
+    # In `if link is None or pid != os.getpid():`, the block belongs to the last test.
+    end, rest = max(found[at].lines.stop for at in tests), found[tests[0] :]
+    block = [each for each in rest if line <= each.lines.start < end]
+    return rest if block[-1].action == RETURNS else block
 
 
 def guarded_lines(code: CodeType) -> set[int]:
