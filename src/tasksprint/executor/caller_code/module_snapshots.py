@@ -113,11 +113,12 @@ class ModuleSnapshots:
         copied = qualified.intersection(name for name, variable in script.imports if variable in self.sent_globals)
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
-        hints = Hints(uses, only(script.own_strings), only(script.computed), copied, settings={*settings.changed()})
+        strings = script.strings_among(steps | graph.DYNAMIC_ACCESS)
+        hints = Hints(uses, strings, only(script.computed), copied, settings={*settings.changed()})
         if self._owner and self._owner.is_local:
-            values = script.own_strings.union(word.rpartition("=")[2] for word in sys.argv[1:])
-            assigned = (name for name, value in os.environ.copy().items() if name in script.written and value in values)
-            hints = hints._replace(variables=frozenset(assigned))
+            written = {name: value for name, value in os.environ.copy().items() if name in script.written}
+            values = script.strings_among({*written.values()}).union(word.rpartition("=")[2] for word in sys.argv[1:])
+            hints = hints._replace(variables=frozenset(name for name in written if written[name] in values))
         elif any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 

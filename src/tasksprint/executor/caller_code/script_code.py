@@ -10,7 +10,7 @@ from __future__ import annotations
 import ast
 import sys
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import islice
@@ -107,20 +107,19 @@ class ScriptCode:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
         return _strings_in([*self.own_codes, *self._module_codes])
 
-    @cached_property
-    def own_strings(self) -> set[str]:
-        """The strings and keywords in the script, except keys that it only reads, and what the compiler has added."""
+    def strings_among(self, names: Set[Any]) -> frozenset[str]:
+        """Return the names that are strings or keywords in the script, but not just keys that it reads."""
         keys, others, added = set[Any](), set[Any](), set[Any]()
-        codes = [each for each in self.own_codes if each.co_name != "__annotate__"]
+        codes = [each for each in self.own_codes if each.co_name != "__annotate__" and names & _strings_in([each])]
         for steps in map(bytecode.steps_of, codes):
             for before, step, after in zip(steps, steps[1:], steps[2:], strict=False):
                 is_key = after.opname == "BINARY_SUBSCR" or (after.opname, after.argrepr) == ("BINARY_OP", "[]")
                 if step.opname == "LOAD_CONST" and type(step.argval) is str:
                     (keys if is_key or before.argval in ("get", "__annotations__") else others).add(step.argval)
-                elif step.opname == "LOAD_CONST" and after.argval == "__static_attributes__":
+                elif step.opname == "LOAD_CONST" and after.argval == "__static_attributes__":  # The compiler adds it.
                     added.add(step.argval)
         tuples = (each for code in codes for each in code.co_consts if type(each) is tuple and each not in added)
-        return _strings_in(codes) - keys.union(*added).difference(others, *tuples)
+        return frozenset(names & _strings_in(codes)) - keys.union(*added).difference(others, *tuples)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:

@@ -50,7 +50,7 @@ def references(code: Code, path: Path, names: Container[Any]) -> Iterator[tuple[
     if (first := code.definitions.get(path[0])) and first.action == effects.IMPORTS:
         module, _, name = first.path[0].rpartition(".")
         yield from [(name, (module,) if module in sys.modules or not module else ())] * (name in names)
-    if path[0] in names and path[0] not in effects.local_variables(code.code):
+    if path[0] in names and path[0] not in code.local_variables:
         yield path[0], (str(code.scope.get("__name__")),)
     for at, step in enumerate(path[1:], 1):
         if (name := effects.name_of(step)) in names:
@@ -74,7 +74,7 @@ def mentions(code: Code, names: set[Any]) -> list[tuple[Any, Owner]]:
 
 def _holder(code: Code, path: Path, step: Any) -> Any:
     """Return the object in which a step after a path is taken, or one of its class, or None if that is not certain."""
-    function, variable, is_local = code.code, path[0], path[0] in effects.local_variables(code.code)
+    function, variable, is_local = code.code, path[0], path[0] in code.local_variables
     if effects.RESULT in path[:-1] or any(map(code.is_rebound, path[is_local:])):
         return None
     if path == ("__annotations__",) or function.co_name == "__annotate__":  # The latter is for Python 3.14.

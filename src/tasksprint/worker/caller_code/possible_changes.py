@@ -138,7 +138,7 @@ class PossibleChanges:
         # The function may copy what it assigns in another object, or reach the global through a variable.
         is_in_used_global = top != name and top in function.code.co_names
         if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
-            is_global = last == top and top not in effects.local_variables(function.code)
+            is_global = last == top and top not in function.local_variables
             is_named = effects.name_of(last) == name if holder else is_global
             used = owners.at_end(function, effect.path, (top, name)) if is_named else []
             is_copied = is_named and is_in_used_global and bool(holder)
@@ -157,7 +157,7 @@ class PossibleChanges:
 def _without_aliases(function: CodeType) -> list[effects.Effect]:
     """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
     found, aliases, local = list[effects.Effect](), dict[Any, list[effects.Path]](), effects.local_variables(function)
-    latest: object = None
+    previous_store: object = None  # One assignment is listed once for each alternative of its value.
 
     def meant(path: effects.Path) -> list[effects.Path]:
         return [start + path[1:] for start in aliases.get(path[0], [path[:1]])]
@@ -168,7 +168,7 @@ def _without_aliases(function: CodeType) -> list[effects.Effect]:
             continue
         if each.action == effects.ASSIGNS and each.path[0] in local and each.arguments and not each.path[1:]:
             values = [it for it in meant(each.arguments[0]) if it[-1] != effects.RESULT and type(it[0]) is str]
-            values += aliases[each.path[0]] if each[:3] == latest else []  # As in `row = A if flag else B`.
-            aliases[each.path[0]], latest = list(dict.fromkeys(values)) or [each.path], each[:3]
+            values += aliases[each.path[0]] if each[:3] == previous_store else []
+            aliases[each.path[0]], previous_store = list(dict.fromkeys(values)) or [each.path], each[:3]
         found.append(each)
     return found

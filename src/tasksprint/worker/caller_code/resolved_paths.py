@@ -27,11 +27,16 @@ class Code:
     bound: Mapping[str, Any] = field(default_factory=dict)
     # Whether a global or an attribute may have held another object while the code ran.
     is_rebound: Callable[[Any], bool] = frozenset[Any]().__contains__
+    _values: dict[str, Any] = field(default_factory=dict, init=False)  # Those that `definitions` have led to.
 
     # The hash of a code object covers all functions in it, so a lookup in a shared cache is slow for a long script.
     @cached_property
     def effects(self) -> list[Effect]:
         return effects.of(self.code, self.scope.get("__package__") or "")
+
+    @cached_property
+    def local_variables(self) -> frozenset[str]:
+        return effects.local_variables(self.code)
 
     @cached_property
     def definitions(self) -> dict[str, Effect]:
@@ -48,11 +53,12 @@ class Code:
 
     def objects_on(self, path: Path) -> list[Any]:
         """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
-        if path[0] not in effects.local_variables(self.code):
+        if path[0] not in self.local_variables:
             return objects_on(path, self.scope)
-        value = self.bound.get(path[0])
-        if value is None and (first := self.definitions.get(path[0])):
+        value = self._values.get(path[0], self.bound.get(path[0]))
+        if value is None and path[0] not in self._values and (first := self.definitions.get(path[0])):
             value = _imported(*first.path) if first.action == effects.IMPORTS else self.value_of(first.arguments[0])
+            self._values[path[0]] = value
         return _along(path, [None, value])
 
     def value_of(self, path: Path) -> Any:

@@ -185,7 +185,7 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> int:
     if flag.is_on(code, path):
         is_constant = bool(effect.arguments) and type(effect.arguments[0][0]) is tuple
         return _FLAG if is_constant or type(flag.blank) is set else _DATA
-    is_local, first = path[0] in effects.local_variables(code.code), code.definitions.get(path[0])
+    is_local, first = path[0] in code.local_variables, code.definitions.get(path[0])
     found = code.objects_on(path)
     is_new = is_local and (type(found[1]) is Instance or _source_of(code, path) == ("",))
     if action == ASSIGNS:
@@ -201,7 +201,7 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> int:
 
 def _source_of(code: Code, path: Path) -> Path:
     """Return what a path's variable is first assigned if that is local, and otherwise the path."""
-    first = code.definitions.get(path[0]) if path[0] in effects.local_variables(code.code) else None
+    first = code.definitions.get(path[0]) if path[0] in code.local_variables else None
     return first.arguments[0] if first and first.arguments else path
 
 

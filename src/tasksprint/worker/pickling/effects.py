@@ -7,10 +7,10 @@ is at hand even if the source is missing or has been edited.
 from __future__ import annotations
 
 import dis
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 from inspect import CO_VARARGS, CO_VARKEYWORDS
-from itertools import takewhile
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
@@ -78,18 +78,20 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
 @lru_cache(4_096)
 def _of(code: CodeType, package: str) -> list[Effect]:
     steps, reader = steps_of(code), _Reader(code)
+    offsets, lines = [it.offset for it in steps], [(it.positions and it.positions.lineno) or 0 for it in steps]
     stacks: list[list[_Value]] = [[]]  # There is one for each alternative of a value.
     jumps: dict[int, list[list[_Value]]] = {}  # The stacks at the target of each jump.
     for at, step in enumerate(steps):
         if step.offset in jumps:
             stacks = jumps.pop(step.offset) + ([] if steps[at - 1].opname.startswith(_LEAVING) else stacks)
         stacks = _merged(stacks) if stacks[1:] else stacks
-        line = (step.positions and step.positions.lineno) or reader.lines.start
-        is_jump = step.opcode in dis.hasjrel
-        block = takewhile(partial(_is_before, step.argval), steps[at:]) if is_jump else ()
+        line = lines[at] or reader.lines.start
         last = (step.opname.startswith("CALL") and step.positions and step.positions.end_lineno) or line
-        reader.lines = range(line, max([last, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
-        reader.found += (Effect(IMPORTS, each, reader.lines) for each in imported_at(steps, at, package))
+        if is_jump := step.opcode in dis.hasjrel:
+            last = max([last, *lines[at : bisect_left(offsets, step.argval)]])
+        reader.lines = range(line, last + 1)
+        for each in imported_at(steps, at, package):
+            reader.found.append(Effect(IMPORTS, each, reader.lines))
         # Python 3.11's JUMP_IF_TRUE_OR_POP and JUMP_IF_FALSE_OR_POP leave the stack as it is if they jump.
         kept = [[*each] for each in stacks] if step.opname.endswith("_OR_POP") else None
         reader.execute(step, stacks, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
@@ -158,10 +160,6 @@ def flags_set_once(code: CodeType) -> set[str]:
     tested = {each.path for each in of(code) if each.action == TESTS and len(each.path) > 1}
     assigned = (each for each in of(code) if each.action == ASSIGNS and each.path in tested)
     return {each.path[-1] for each in assigned if each.arguments and name_of(each.arguments[0][0]) is True}
-
-
-def _is_before(offset: int, step: dis.Instruction) -> bool:
-    return step.offset < offset
 
 
 def _stack_effect(step: dis.Instruction) -> int:
