@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from types import CodeType
 from typing import Any
 
@@ -12,7 +12,7 @@ from tasksprint.worker.caller_code.object_graph import Uses
 from tasksprint.worker.caller_code.owners import Owner, at_end, mentions, of_global, references
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS
 from tasksprint.worker.pickling.layout import global_at, own_dict
 
 _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
@@ -20,42 +20,45 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
-    found: list[dict[Any, set[Owner]]] = [{} for _ in Uses()]
-    written, mentioned, in_functions, called, exposed, given, stored = found
+    found = {field: dict[Any, set[Owner]]() for field in Uses._fields}
+    scopes = {each: scope for each, (scope, _) in script.own_codes.items()} | script.reached
+    is_rebound = _rebound(script).__contains__
+    for each, scope in (it for it in scopes.items() if not _is_generated(*it)):
+        for field, used in _uses_in(Code(each, scope, is_rebound=is_rebound), script, names):
+            for name, owner in used:  # An owner with one name is a module, because that of a class also has `object`.
+                found[field].setdefault(name, set()).add(
+                    of_global(owner[0], name, modules) if len(owner) == 1 else owner
+                )
+    return Uses(**found)
 
-    def add(target: dict[Any, set[Owner]], used: Iterable[tuple[Any, Owner]]) -> None:
-        for name, owner in used:  # An owner with one name is a module, because that of a class also has `object`.
-            target.setdefault(name, set()).add(of_global(owner[0], name, modules) if len(owner) == 1 else owner)
 
-    def expose(code: Code, effect: Effect) -> None:
-        if effect.action not in (effects.READS, effects.IMPORTS) and effect.path not in _ONLY_READING:
-            for path in (effect.path, *(each for each in effect.arguments if isinstance(each[0], str))):
-                add(exposed, references(code, path, names))
-                add(given, at_end(code, path, names))
-
-    rebound = _rebound(script)
-    for each, (scope, has_run) in script.own_codes.items():
-        if _is_generated(each, scope):
-            continue
-        code = Code(each, scope, is_rebound=rebound.__contains__)
-        used = mentions(code, set(each.co_names).intersection(names))
-        add(mentioned, used)
-        add(in_functions, () if has_run else used)
-        for effect in code.effects:
-            action, path = effect[:2]
-            add(written, at_end(code, path, names) if action == ASSIGNS and path[1:] else ())
-            if path[1:] and (action == effects.DROPS or (action == effects.CALLS and has_run)):
-                add(called, references(code, path[:-1], names))
-            if effect.is_for_effect or action == ASSIGNS:  # The function may have run, as a command of click does.
-                expose(code, effect)
-    for each, scope in (it for it in script.reached.items() if not _is_generated(*it)):
-        code = Code(each, scope, is_rebound=rebound.__contains__)
-        for effect in code.effects:
-            expose(code, effect)
-            is_field = effect.action == ASSIGNS and effect.path[1:] and not each.co_name.endswith("__")
-            if is_field and effect.path[0] not in each.co_varnames[: each.co_argcount]:
-                add(stored, (it for it in at_end(code, effect.path, names) if it[1]))
-    return Uses(*found)
+def _uses_in(
+    code: Code, script: ScriptCode, names: Collection[Any]
+) -> Iterator[tuple[str, Iterable[tuple[Any, Owner]]]]:
+    """Yield fields of `Uses`, each with names and owners that some code adds to it."""
+    function = code.code
+    is_own, is_reached = function in script.own_codes, function in script.reached
+    has_run = is_own and script.own_codes[function][1]
+    if is_own:
+        used = mentions(code, set(function.co_names).intersection(names))
+        yield "mentioned", used
+        yield "in_functions", () if has_run else used
+    for effect in code.effects:
+        action, path = effect[:2]
+        if action == ASSIGNS and path[1:]:
+            assigned = at_end(code, path, names)
+            yield "written", assigned if is_own else ()
+            is_of_argument = path[0] in function.co_varnames[: function.co_argcount]
+            if is_reached and not (is_of_argument or function.co_name.endswith("__")):
+                yield "stored", [(name, owner) for name, owner in assigned if owner]
+        if is_own and path[1:] and (action == DROPS or (action == CALLS and has_run)):
+            yield "called", references(code, path[:-1], names)
+        # A function of the script may have run without a visible call, as a command of click does.
+        may_expose = action not in (READS, IMPORTS) if is_reached else effect.is_for_effect or action == ASSIGNS
+        if may_expose and path not in _ONLY_READING:
+            for each in (path, *(it for it in effect.arguments if isinstance(it[0], str))):
+                yield "exposed", references(code, each, names)
+                yield "given", at_end(code, each, names)
 
 
 def _rebound(script: ScriptCode) -> set[Any]:
