@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from types import CodeType
 from typing import Any
@@ -20,7 +21,7 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
-    found = {field: dict[Any, set[Owner]]() for field in Uses._fields}
+    found = defaultdict[str, dict[Any, set[Owner]]](dict)
     scopes = {each: scope for each, (scope, _) in script.own_codes.items()} | script.reached
     is_rebound = _rebound(script).__contains__
     for each, scope in (it for it in scopes.items() if not _is_generated(*it)):
