@@ -62,6 +62,37 @@ def test_a_setup_that_can_be_neither_copied_nor_repeated_causes_a_warning(tmp_pa
     assert done.stderr.count("has run the one-time setup in of_key.setup") == 1
 
 
+ADDS = "mimetypes.add_type('a/b', '.c')"
+OF_OBJECT = f"S = Base()\nS.done = False\ndef setup():\n if not S.done: {ADDS}; S.done = True\n"
+OF_KEY = f"S = {{}}\ndef setup():\n if not S.get('done'): {ADDS}; S['done'] = True\n"
+# Each has a module, and a line of the script that makes `look` return something true in release 0.4.
+SEEING_THE_FLAG = {
+    "subclass": (
+        f"class Base: done = False\ndef setup():\n if not Base.done: {ADDS}; Base.done = True\n"
+        "class Other(Base):\n def look(self): return self.done",
+        "look = lab.Other().look",
+    ),
+    "method": (f"class Base:\n def look(self): return True if self.done else 0\n{OF_OBJECT}", "look = lab.S.look"),
+    "vars": (f"class Base: pass\n{OF_OBJECT}def look(): return all(vars(S).values())", "look = lab.look"),
+    "late module": (OF_KEY, "def look(): import late; return late.look()\nlook()"),
+    "later entry": (
+        f"{OF_KEY}def look(): setup(); return mimetypes.types_map['.c'] == 'd/e'",
+        "import mimetypes; mimetypes.types_map['.c'], look = 'd/e', lab.look",
+    ),
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("kind", SEEING_THE_FLAG)
+def test_a_flag_is_copied_if_a_call_could_tell_that_the_setup_runs_later(tmp_path, kind):
+    module, line = SEEING_THE_FLAG[kind]
+    (tmp_path / "lab.py").write_text(START + module)
+    (tmp_path / "late.py").write_text("import lab\ndef look(): return lab.S.get('done')")
+    call = "print(tasksprint.Executor(1).submit(look).result())"
+    done = script(tmp_path, f"import lab, tasksprint\nlab.setup()\n{line}\n{call}")
+    assert (done.stdout, done.stderr.count("has run the one-time setup in lab.setup")) == ("True\n", 1)
+
+
 def test_a_setup_is_repeated_if_no_function_can_see_its_blank_flag(tmp_path):
     forms = {
         "after_setup": FORMS["key"] + "\ndef check():\n setup()\n return S['done'], str(S)",
@@ -148,6 +179,40 @@ def test_a_key_or_a_time_from_first_use_is_the_scripts_as_in_release_0_4(tmp_pat
     (tmp_path / "lab.py").write_text(f"import time, uuid\nKEY = None\ndef look():\n global KEY\n {line}\n return KEY")
     first, second = script(tmp_path, CALL.format(None)).stdout.split()
     assert first == second
+
+
+FROM_FIRST_USE = {
+    "os.environ.get('MODE').upper()": True, "Path('mode').read_text()": True, "os.path.exists('mode')": True,
+    "Path('mode').exists()": True, "random.random()": True, "secrets.randbelow(10**12)": True,
+    "subprocess.check_output(['cat', 'mode'])": True, "os.getenv('MODE')": False, "os.getpid()": False,
+    "uuid.uuid4().hex": False, "secrets.token_hex(16)": False, "datetime.now(timezone.utc).isoformat()": False,
+    "tempfile.mktemp(prefix='a')": False, "time.monotonic()": False,
+}  # fmt: skip
+CHANGING_THE_ANSWERS = """
+import os, pathlib, lab, tasksprint
+os.environ["MODE"] = "old"
+pathlib.Path("mode").write_text("old")
+first = lab.look()
+os.environ["MODE"] = "new"
+os.remove("mode")
+print(list(map(lambda one, other: one == other, first, tasksprint.Executor(1).submit(lab.look).result())))
+"""
+
+
+def test_a_plain_value_from_first_use_is_the_scripts_unless_it_asks_about_the_process_as_in_release_0_4(tmp_path):
+    lines = [
+        "import os, random, secrets, subprocess, tempfile, time, uuid",
+        "from pathlib import Path",
+        f"COUNT = {len(FROM_FIRST_USE)}",
+    ]
+    lines += [
+        "from datetime import datetime, timezone",
+        "def look(): return [globals()[f'get{at}']() for at in range(COUNT)]",
+    ]
+    for at, call in enumerate(FROM_FIRST_USE):
+        lines += [f"V{at} = None\ndef get{at}():\n global V{at}\n if V{at} is None: V{at} = {call}\n return V{at}"]
+    (tmp_path / "lab.py").write_text("\n".join(lines))
+    assert script(tmp_path, CHANGING_THE_ANSWERS).stdout == f"{list(FROM_FIRST_USE.values())}\n"
 
 
 HOLDING_DATA = {

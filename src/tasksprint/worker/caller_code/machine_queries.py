@@ -21,8 +21,9 @@ import shutil
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
+from getpass import getpass
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -30,9 +31,11 @@ from random import SystemRandom
 from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, MethodType, ModuleType
 from typing import Any
 
+from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.effects import RESULT, Effect
 from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
 
@@ -45,6 +48,7 @@ _QUERIES = (
     *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError, *_CLOCKS),
 )
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
+_SENT = os.path.exists, os.path.isfile, getpass, secrets.randbelow, time.time, time.perf_counter  # From first use.
 
 
 class MachineQueries:
@@ -85,9 +89,7 @@ class MachineQueries:
         elif isinstance(node, ast.Name) and self._passes_on(module, node.id):
             return True
         is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
-        # Each lookup of `datetime.now` makes a new object, so built-in functions are compared by equality.
-        is_query = any(value is it or (type(value) is BuiltinFunctionType and value == it) for it in self._queries)
-        if is_query or (is_callable and _home(value) == "tempfile"):
+        if _is_among(value, self._queries) or (is_callable and _home(value) == "tempfile"):
             return True
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
         return not is_called and _is_library_function(value) and _needs_no_argument(value)
@@ -126,6 +128,25 @@ class MachineQueries:
         while (value := _resolved(start, module, origins)) is MISSING and start is not None:
             start = next(ast.iter_child_nodes(start), None)
         return issubclass(value if type(value) is type else type(value), Path) or _home(value) == Path.__module__
+
+
+def is_query_on_first_use(code: Code, call: Effect) -> bool:
+    """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4."""
+    if RESULT in call.path:
+        return call.path[-1] in _OF_PATHS and call.path[-1] not in ("exists", "is_file")
+    *_, holder, function = code.objects_on(call.path)
+    if type(function) in (classmethod, ClassMethodDescriptorType):
+        function = function.__get__(None, holder if issubclass(type(holder), type) else type(holder))
+    if holder is os.environ or is_draw(function) or _is_among(function, _SENT):
+        return False
+    has_only_integers = all(type(path[0]) is tuple and isinstance(path[0][0], int) for path in call.arguments)
+    is_listed = _is_among(function, _QUERIES) or _home(function) == "tempfile"
+    return is_listed or (has_only_integers and _is_library_function(function))
+
+
+def _is_among(value: Any, objects: Iterable[Any]) -> bool:
+    # Each lookup of `datetime.now` makes a new object, so built-in functions are compared by equality.
+    return any(value is it or (type(value) is BuiltinFunctionType and value == it) for it in objects)
 
 
 def is_draw(value: Any) -> bool:

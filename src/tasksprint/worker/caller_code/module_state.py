@@ -28,7 +28,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.caller_code.setup_flags import SetupFlags
+from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
@@ -100,7 +100,12 @@ class ModuleState:
             if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each[:3])]:
                 self._take(fields)
             if name in sys.modules:
-                self._flags.reset_for(name)
+                self._set_flags(self._flags.revise_for(name))
+
+    def _set_flags(self, flags: Iterable[Flag]) -> None:
+        for number, holder, step, blank in flags:
+            value = self._chosen(number, step, self._records[number].fields[step], blank, is_first=False)
+            self._set(number, layout.fields_of(holder), {step: value})
 
     @contextmanager
     def _reporting_failure(self, module: str) -> Iterator[None]:
@@ -172,9 +177,7 @@ class ModuleState:
             yield
         finally:
             self._records.postponed = None
-            for number, holder, flag, blank in self._flags.done_by_initializer():
-                value = self._chosen(number, flag, self._records[number].fields[flag], blank, is_first=False)
-                self._set(number, layout.fields_of(holder), {flag: value})
+            self._set_flags(self._flags.done_by_initializer())
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import builtins
 import sys
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import reduce
@@ -35,21 +34,28 @@ class _Setup:
     def __init__(self, holder: Any, namespace: dict[str, Any], function: CodeType, body: list[Effect]) -> None:
         self.results: set[str] = set()  # The fields that they assign or fill.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
-        self.has_others = self.asks_library = False
+        self.library_calls: list[tuple[Code, Effect]] = []  # Those whose results they use.
+        self.has_others = False
         self.holder, self.function, self.body, self.entered = holder, Code(function, namespace), body, {function}
         self._read(function, body)
+
+    def has_query(self) -> bool:
+        from tasksprint.worker.caller_code.machine_queries import is_query_on_first_use
+
+        return any(is_query_on_first_use(*each) for each in self.library_calls)
 
     def _read(self, function: CodeType, body: list[Effect]) -> None:
         is_module, namespace = type(self.holder) is ModuleType, self.function.scope
         instance = dict.fromkeys(() if is_module else function.co_varnames[: function.co_argcount][:1], self.holder)
         local = effects.local_variables(function) - instance.keys()
         scope = vars(builtins) | namespace | dict.fromkeys(local) | instance
-        for action, path, *_ in body:
+        for effect in body:
+            action, path = effect[:2]
             owner, value = (reduce(_part, steps, scope.get(path[0])) for steps in (path[1:-1], path[1:]))
             is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
             self.inputs.update(path[: -1 if action == ASSIGNS else None])
-            is_clock = value is time.time or value is time.perf_counter  # Its reading is valid in another process.
-            self.asks_library |= action == CALLS and not (is_own or is_clock) and path[0] in namespace.keys() - local
+            if action == CALLS and not is_own and path[0] in namespace and path[0] not in local:
+                self.library_calls.append((Code(function, namespace), effect))
             if is_own and action in (CALLS, DROPS):
                 if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self.entered:
                     self.entered.add(code)
@@ -89,8 +95,8 @@ def left_to_worker(
         for function in users.code.functions(module):
             for flag, body in _guarded(function, plain, is_module=is_module):
                 if flag != function.co_name or callable(own[flag]):
-                    flags.discard(flag)
                     setup = _Setup(holder, vars(sys.modules[module]), function, body)
+                    flags -= {flag} & {function.co_name, *setup.results}
                     left |= _results_left(users, number, own, setup, flag, is_sendable)
     others = (Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left)
     return left.union(each.step for each in others if setup_flags.stays_blank(each))
@@ -103,10 +109,10 @@ def _results_left(
     records, results, function, is_module = users.records, setup.results, setup.function, _is_module(setup.holder)
     intent, name = records.snapshot.intent, function.code.co_name
     parts = [part for it in results if (part := records.part(number, it)) is not None]
-    # A plain value, a generator or a handle from a library alone may describe the process or the machine.
+    # A generator, a handle or the answer to a query describes the process or the machine, if no data goes into it.
     data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
-    is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
-    is_local = is_local and all(_is_of_process(records[it].signature) for it in parts)
+    is_local = bool(setup.library_calls) and all(_is_module(own[it]) for it in data)
+    is_local = is_local and (all(_is_of_process(records[it].signature) for it in parts) if parts else setup.has_query())
     # Release 0.4 sends the script's value after `key = key or uuid4()`, and programs may rely on that.
     is_local &= not any(it.action == ASSIGNS and it.arguments == (it.path,) for it in setup.body)
     # The hash of a string differs in each process.

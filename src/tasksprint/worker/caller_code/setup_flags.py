@@ -16,6 +16,7 @@ from inspect import getattr_static
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.object_graph import Records
 from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user_scope
@@ -26,6 +27,7 @@ from tasksprint.worker.settings import REGISTRIES
 
 # What a step of a setup changes. _DATA is in the flag's place, and a _DATABASE is in memory.
 _NOTHING, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(6)
+_REGISTRIES = REGISTRIES - {"builtins"}
 
 
 class _Setup(NamedTuple):
@@ -51,8 +53,13 @@ class Flag(NamedTuple):
         return type(self.blank) in (dict, list, set)
 
     @property
-    def is_filled(self) -> bool:
-        return self.is_container and bool(self.blank)
+    def is_blank(self) -> bool:
+        return layout.follow(self.holder, [self.step]) is self.blank and not (self.is_container and self.blank)
+
+    @property
+    def is_in_data(self) -> bool:
+        """Whether the holder is a dict or an instance, which code may read as a whole."""
+        return not callable(self.holder) and type(self.holder) is not ModuleType
 
     def is_on(self, code: Code, path: Path) -> bool:
         """Return whether a path in some code leads to the field, or through it."""
@@ -71,63 +78,83 @@ class Flag(NamedTuple):
         if effect.action == ASSIGNS:
             return False
         paths = (effect.path[:-1] or ("",), *effect.arguments) if effect.action == CALLS else [effect.path]
-        has_key = effect.action == CALLS and any(type(each[0]) is tuple for each in effect.arguments[:1])
-        is_named = ((self.name,),) in effect.arguments or (type(self.step) is tuple and not has_key)
-        return self.is_on(code, effect.path) or (is_named and any(self.is_on(code, (*it, self.step)) for it in paths))
+        has_key = any(type(each[0]) is tuple for each in effect.arguments[:1])
+        is_whole = type(self.step) is tuple and not has_key if effect.action == CALLS else self.is_in_data
+        may_mean = is_whole or ((self.name,),) in effect.arguments
+        return self.is_on(code, effect.path) or (may_mean and any(self.is_on(code, (*it, self.step)) for it in paths))
+
+    def is_read_through_self(self, code: Code, effect: Effect) -> bool:
+        """Return whether a method of the holder's class, or of a related one, reads the field."""
+        path, own = effect.path[:2], owners.of_object(self.holder)
+        if effect.action == ASSIGNS or path[1:] != (self.step,) or path[0] not in code.code.co_varnames[:1]:
+            return False
+        return any(own and it and owners.are_related(own, it) for _, it in owners.at_end(code, path, [self.name]))
 
 
 class SetupFlags:
     def __init__(self, users: FieldUsers) -> None:
         self.users = users
         self._copied = defaultdict[object, list[Flag]](list)  # By name. A later module may have a setup for one.
+        self._blank: list[Flag] = []  # A later module may read one.
         self._modules = set[str]()  # Those for which they have been checked again.
         self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
 
     def stays_blank(self, flag: Flag) -> bool:
         """Decide whether this worker keeps its blank flag, and so runs the setup."""
-        if not (is_repeated := self._is_repeated(flag)):
-            self._copied[flag.name].append(flag)
+        is_repeated = self._is_repeated(flag)
+        (self._blank if is_repeated else self._copied[flag.name]).append(flag)
         return is_repeated
 
-    def reset_for(self, module: str) -> None:
-        """Reset the flags that were copied before a module was imported, and must be blank for its setups."""
+    def revise_for(self, module: str) -> list[Flag]:
+        """Decide again after an import. Reset the flags of the module's setups, and return those that it reads."""
         if module in self._modules:
-            return
+            return []
         self._modules.add(module)
+        blank, self._blank = [each for each in self._blank if each.is_blank], []
+        needed = [each for each in blank if not self.stays_blank(each)]
         names = [it for it in self._copied if any(home == module for home, _ in self.users.code.functions_with(it))]
         for flag in filter(self.stays_blank, [each for name in names for each in self._copied.pop(name)]):
             if flag.is_container:
                 flag.blank.clear()
             layout.set_field(flag.holder, flag.step, flag.blank)
+        return needed
 
     def done_by_initializer(self) -> list[Flag]:
         """Return the flags that are still blank, although the database of their setup has been filled."""
-        filled = (flag for flag, database, state in self._databases if transient.state_of_handle(database) != state)
-        return [it for it in filled if layout.follow(it.holder, [it.step]) is it.blank and not it.is_filled]
+        return [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
 
     def _is_repeated(self, flag: Flag) -> bool:
         """Return whether a flag's setups can run again. Warn if they cannot, and the worker lacks their effects."""
         users, setups = self.users, list(self._setups(flag))
         if not (lacking := [each for each in setups if each.changes & {_REGISTRY, _DATABASE}]):
             return False
-        route, uses = (*users.route_of(flag.number), flag.step), users.records.uses
-        if users.is_among(route, uses.written):
+        route = (*users.route_of(flag.number), flag.step)
+        if users.is_among(route, users.records.uses.written):
             return False
-        # Code that uses a dict may see all of its keys, and the script may have added to a container.
-        whole, has_self = route[:-1] if type(flag.step) is tuple else route, issubclass(type(flag.holder), type)
-        readers = (each for step in {whole[-1], flag.step} for each in self._functions_with(step))
+        has_self, has_registry = issubclass(type(flag.holder), type), not _REGISTRIES.isdisjoint(users.records.roots)
         if (
             len(lacking) < len(setups)
             or any(each.changes & {_DATA, _OTHER} for each in setups)
+            or any(has_registry and _REGISTRY in each.changes for each in setups)  # The script has entries of its own.
             or any(users.may_have_input(each.function, each.block, has_self=has_self) for each in setups)
-            or users.is_among(whole, uses.mentioned if flag.is_container else uses.in_functions)
-            or any(_reads_early(each, flag, setups) for each in readers)
+            or self._may_be_seen_blank(flag, route, setups)
         ):
             warn(users.records, lacking[0].function)
             return False
         databases = {_database_of(*step) for each in setups for step in _steps(each.function, each.block)} - {None}
         self._databases += ((flag, each, transient.state_of_handle(each)) for each in databases)
         return True
+
+    def _may_be_seen_blank(self, flag: Flag, route: layout.Route, setups: list[_Setup]) -> bool:
+        """Return whether the script uses a flag, or a function of a module may read it before a setup has run."""
+        users, uses, whole = self.users, self.users.records.uses, route[:-1] if flag.is_in_data else route
+        # The script's running code may have added to a container.
+        names = uses.mentioned if flag.is_container else uses.in_functions
+        if users.is_among(whole, names) or (type(flag.step) is str and users.is_among(route, names)):
+            return True
+        return any(
+            _reads_early(it, flag, setups) for step in {whole[-1], flag.step} for it in self._functions_with(step)
+        )
 
     def _setups(self, flag: Flag) -> Iterator[_Setup]:
         for code in self._functions_with(flag.step):
@@ -148,7 +175,7 @@ def _reads_early(code: Code, flag: Flag, setups: list[_Setup]) -> bool:
         callee = code.callee(each) if each.action in (CALLS, DROPS) else None
         if each.lines.start in starts or (callee and any(it.function.code == callee.code for it in setups)):
             return False
-        if flag.is_read_by(code, each):
+        if flag.is_read_by(code, each) or flag.is_read_through_self(code, each):
             return True
     return False
 
@@ -195,7 +222,7 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> int:
     if _database_of(code, effect) is not None:
         return _DATABASE
     module = first.path[0] if is_local and first and first.action == effects.IMPORTS else _module_of(found[1])
-    is_registry = module.partition(".")[0].lstrip("_") in REGISTRIES - {"builtins"} and effects.RESULT not in path
+    is_registry = module.partition(".")[0].lstrip("_") in _REGISTRIES and effects.RESULT not in path
     return _REGISTRY if is_registry else _OTHER
 
 
