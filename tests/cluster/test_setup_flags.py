@@ -186,7 +186,9 @@ FROM_FIRST_USE = {
     "Path('mode').exists()": True, "random.random()": True, "secrets.randbelow(10**12)": True,
     "subprocess.check_output(['cat', 'mode'])": True, "os.getenv('MODE')": False, "os.getpid()": False,
     "uuid.uuid4().hex": False, "secrets.token_hex(16)": False, "datetime.now(timezone.utc).isoformat()": False,
-    "tempfile.mktemp(prefix='a')": False, "time.monotonic()": False,
+    "tempfile.mktemp(prefix='a')": False, "time.monotonic()": False, "secrets.token_hex(COUNT)": False,
+    "os.urandom(COUNT)": False, "f'{COUNT}-{os.getpid()}'": False, "random.Random().random()": False,
+    "float(numpy.random.default_rng().random())": False, "numpy.random.rand()": True,
 }  # fmt: skip
 CHANGING_THE_ANSWERS = """
 import os, pathlib, lab, tasksprint
@@ -201,7 +203,7 @@ print(list(map(lambda one, other: one == other, first, tasksprint.Executor(1).su
 
 def test_a_plain_value_from_first_use_is_the_scripts_unless_it_asks_about_the_process_as_in_release_0_4(tmp_path):
     lines = [
-        "import os, random, secrets, subprocess, tempfile, time, uuid",
+        "import numpy, os, random, secrets, subprocess, tempfile, time, uuid",
         "from pathlib import Path",
         f"COUNT = {len(FROM_FIRST_USE)}",
     ]

@@ -134,13 +134,16 @@ def is_query_on_first_use(code: Code, call: Effect) -> bool:
     """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4."""
     if RESULT in call.path:
         return call.path[-1] in _OF_PATHS and call.path[-1] not in ("exists", "is_file")
-    *_, holder, function = code.objects_on(call.path)
-    if type(function) in (classmethod, ClassMethodDescriptorType):
-        function = function.__get__(None, holder if issubclass(type(holder), type) else type(holder))
-    if holder is os.environ or is_draw(function) or _is_among(function, _SENT):
+    holder, function = None, code.value_of(call.path[:1])
+    for step in map(str, call.path[1:]):  # A library may load a module on first use, as numpy does with `random`.
+        is_namespace = issubclass(type(function), type | ModuleType)
+        holder, function = function, (getattr if is_namespace else inspect.getattr_static)(function, step, None)
+    if is_draw(function):
+        return type(function) is type and not call.arguments
+    if holder is os.environ or _is_among(function, _SENT):
         return False
     has_only_integers = all(type(path[0]) is tuple and isinstance(path[0][0], int) for path in call.arguments)
-    is_listed = _is_among(function, _QUERIES) or _home(function) == "tempfile"
+    is_listed = _is_among(function, (*_QUERIES, os.urandom)) or _home(function) in ("secrets", "tempfile")
     return is_listed or (has_only_integers and _is_library_function(function))
 
 

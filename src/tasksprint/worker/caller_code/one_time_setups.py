@@ -109,10 +109,14 @@ def _results_left(
     records, results, function, is_module = users.records, setup.results, setup.function, _is_module(setup.holder)
     intent, name = records.snapshot.intent, function.code.co_name
     parts = [part for it in results if (part := records.part(number, it)) is not None]
-    # A generator, a handle or the answer to a query describes the process or the machine, if no data goes into it.
-    data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
-    is_local = bool(setup.library_calls) and all(_is_module(own[it]) for it in data)
-    is_local = is_local and (all(_is_of_process(records[it].signature) for it in parts) if parts else setup.has_query())
+    # A generator or a handle from a library alone describes the process or the machine, and so does a query's answer.
+    data = [own[it] for it in setup.inputs - results if not (callable(own.get(it, id)) or _is_module(own[it]))]
+    if not setup.library_calls:
+        is_local = False
+    elif parts:
+        is_local = not data and all(_is_of_process(records[it].signature) for it in parts)
+    else:
+        is_local = all(map(layout.is_atom, data)) and setup.has_query()
     # Release 0.4 sends the script's value after `key = key or uuid4()`, and programs may rely on that.
     is_local &= not any(it.action == ASSIGNS and it.arguments == (it.path,) for it in setup.body)
     # The hash of a string differs in each process.
