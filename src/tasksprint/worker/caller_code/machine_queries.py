@@ -31,7 +31,7 @@ from random import SystemRandom
 from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code.resolved_paths import Code
+from tasksprint.worker.caller_code.resolved_paths import Code, needs_no_argument
 from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
@@ -48,7 +48,8 @@ _QUERIES = (
     *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError, *_CLOCKS),
 )
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
-_SENT = os.path.exists, os.path.isfile, getpass, secrets.randbelow, time.time, time.perf_counter  # From first use.
+# Release 0.4 sends the script's value if a function has stored the result of one of these on first use.
+_NOT_REPEATED = os.listdir, os.path.exists, os.path.isfile, getpass, secrets.randbelow, time.time, time.perf_counter
 
 
 class MachineQueries:
@@ -92,7 +93,7 @@ class MachineQueries:
         if _is_among(value, self._queries) or (is_callable and _home(value) == "tempfile"):
             return True
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
-        return not is_called and _is_library_function(value) and _needs_no_argument(value)
+        return not is_called and _is_library_function(value) and needs_no_argument(value)
 
     def _is_query(self, call: ast.Call, module: str, origins: Origins) -> bool:
         function, arguments = _resolved(call.func, module, origins), [*call.args, *(it.value for it in call.keywords)]
@@ -108,10 +109,8 @@ class MachineQueries:
         if not _is_library_function(function) or function is secrets.randbelow:
             return False
         kinds = {_type_of(each, module, origins) for each in arguments}
-        if _home(function).partition(".")[0] in sys.stdlib_module_names and kinds <= {int, bool}:
-            return True
-        # An optional text is a detail, as in `arrow.now("UTC")`. A number is the size of data, as in `torch.rand(3)`.
-        return not kinds or (kinds <= {str, bool} and _needs_no_argument(function))
+        # An optional text is a detail, as in `arrow.now("UTC")`.
+        return _gets_no_data(function, kinds) or (kinds <= {str, bool} and needs_no_argument(function))
 
     def _passes_on(self, module: str, name: str) -> bool:
         if module not in self._code.modules or name not in self.globals_of(module):
@@ -133,18 +132,24 @@ class MachineQueries:
 def is_query_on_first_use(code: Code, call: Effect) -> bool:
     """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4."""
     if RESULT in call.path:
-        return call.path[-1] in _OF_PATHS and call.path[-1] not in ("exists", "is_file")
+        is_of_path = _home(code.value_of(call.path[: call.path.index(RESULT)])).startswith("pathlib")
+        return is_of_path and call.path[-1] in ("absolute", "expanduser", "is_dir")
     holder, function = None, code.value_of(call.path[:1])
     for step in map(str, call.path[1:]):  # A library may load a module on first use, as numpy does with `random`.
         is_namespace = issubclass(type(function), type | ModuleType)
         holder, function = function, (getattr if is_namespace else inspect.getattr_static)(function, step, None)
     if is_draw(function):
         return type(function) is type and not call.arguments
-    if holder is os.environ or _is_among(function, _SENT):
+    if holder is os.environ or _is_among(function, _NOT_REPEATED):
         return False
-    has_only_integers = all(type(path[0]) is tuple and isinstance(path[0][0], int) for path in call.arguments)
+    kinds = {type(path[0][0]) if type(path[0]) is tuple else object for path in call.arguments}
     is_listed = _is_among(function, (*_QUERIES, os.urandom)) or _home(function) in ("secrets", "tempfile")
-    return is_listed or (has_only_integers and _is_library_function(function))
+    return is_listed or (_is_library_function(function) and _gets_no_data(function, kinds))
+
+
+def _gets_no_data(function: Any, kinds: set[type]) -> bool:
+    """Judge a call by the types of its arguments. Outside the standard library, a number is the size of some data."""
+    return not kinds or (_home(function).partition(".")[0] in sys.stdlib_module_names and kinds <= {int, bool})
 
 
 def _is_among(value: Any, objects: Iterable[Any]) -> bool:
@@ -180,14 +185,6 @@ def _is_library_function(value: Any) -> bool:
         callable(value) and hasattr(type(value), "__get__")
     )
     return is_function and _home(value) != "builtins" and is_library(_home(value))
-
-
-def _needs_no_argument(function: Any) -> bool:
-    try:
-        inspect.signature(function).bind()
-    except (TypeError, ValueError) as error:
-        return isinstance(error, ValueError)  # A compiled function need not have a signature.
-    return True
 
 
 def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:

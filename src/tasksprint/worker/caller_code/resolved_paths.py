@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from inspect import CO_OPTIMIZED, getattr_static
+from inspect import CO_OPTIMIZED, getattr_static, signature
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 
@@ -63,6 +63,24 @@ class Code:
 
     def value_of(self, path: Path) -> Any:
         return self.objects_on(path)[-1]
+
+    def without_aliases(self, path: Path) -> Path:
+        """Return a path with what its variable is first assigned in place of that variable."""
+        while (first := self.definitions.get(path[0])) and first.action == effects.ASSIGNS:
+            path = first.arguments[0] + path[1:]
+        return path
+
+    def returned_on(self, path: Path, entered: frozenset[CodeType] = frozenset()) -> Iterator[Any]:
+        """Yield the stored objects that the user's functions and properties on a path may return."""
+        found = self.objects_on(path := self.without_aliases(path))
+        for at, step in enumerate(path[1:], 1):
+            getter = self.callee(Effect(effects.CALLS, path[:at], range(0))) if step == effects.RESULT else None
+            if type(found[at + 1]) is property and type(function := found[at + 1].fget) is FunctionType:
+                getter = Code(function.__code__, function.__globals__, by_parameter(function.__code__, [found[at]], ()))
+            if getter and is_user_scope(getter.scope) and getter.code not in entered:
+                for each in (it.path for it in getter.effects if it.action == effects.RETURNS):
+                    yield from getter.objects_on(each)[1:]
+                    yield from getter.returned_on(each, entered | {getter.code})
 
     def callee(self, call: Effect) -> Code | None:
         """Return the function that a call runs, with its arguments. For a class, that is `__init__`."""
@@ -137,6 +155,14 @@ def by_parameter(code: CodeType, arguments: Sequence[_T], keywords: Sequence[str
 def is_instance(holder: Any) -> bool:
     """Return whether a function that is found on this object gets it as `self`."""
     return not issubclass(type(holder), type | ModuleType | dict | None)
+
+
+def needs_no_argument(function: Any) -> bool:
+    try:
+        signature(function).bind()
+    except (TypeError, ValueError) as error:
+        return isinstance(error, ValueError)  # A compiled function need not have a signature.
+    return True
 
 
 def is_user_scope(scope: dict[str, Any]) -> bool:
