@@ -63,7 +63,7 @@ def test_a_setup_that_can_be_neither_copied_nor_repeated_causes_a_warning(tmp_pa
 
 
 ADDS = "mimetypes.add_type('a/b', '.c')"
-OF_OBJECT = f"S = Base()\nS.done = False\ndef setup():\n if not S.done: {ADDS}; S.done = True\n"
+OF_OBJECT = f"S = Base()\nS.done = False\ndef setup():\n if not S.done:\n  {ADDS}\n  S.done = True\n"
 OF_KEY = f"S = {{}}\ndef setup():\n if not S.get('done'): {ADDS}; S['done'] = True\n"
 # Each has a module, and a line of the script that makes `look` return something true in release 0.4.
 SEEING_THE_FLAG = {
@@ -75,6 +75,14 @@ SEEING_THE_FLAG = {
     "method": (f"class Base:\n def look(self): return True if self.done else 0\n{OF_OBJECT}", "look = lab.S.look"),
     "vars": (f"class Base: pass\n{OF_OBJECT}def look(): return all(vars(S).values())", "look = lab.look"),
     "late module": (OF_KEY, "def look(): import late; return late.look()\nlook()"),
+    "conditional call": (
+        f"{OF_KEY}def look(first=False):\n if first: setup()\n return S.get('done')",
+        "look = lab.look",
+    ),
+    "callable": (
+        f"class Base:\n def __call__(self): pass\n{OF_OBJECT}def look(): return all(vars(S).values())",
+        "look = lab.look",
+    ),
     "later entry": (
         f"{OF_KEY}def look(): setup(); return mimetypes.types_map['.c'] == 'd/e'",
         "import mimetypes; mimetypes.types_map['.c'], look = 'd/e', lab.look",
@@ -82,15 +90,46 @@ SEEING_THE_FLAG = {
 }
 
 
+def look_after_setup(folder, module, line, options=""):
+    (folder / "lab.py").write_text(START + module)
+    (folder / "late.py").write_text("import lab\ndef look(): return lab.S.get('done')")
+    call = f"print(tasksprint.Executor(1, {options}).submit(look).result())"
+    return script(folder, f"import lab, mimetypes, tasksprint\nlab.setup()\n{line}\n{call}")
+
+
 @pytest.mark.warns
 @pytest.mark.parametrize("kind", SEEING_THE_FLAG)
 def test_a_flag_is_copied_if_a_call_could_tell_that_the_setup_runs_later(tmp_path, kind):
     module, line = SEEING_THE_FLAG[kind]
-    (tmp_path / "lab.py").write_text(START + module)
-    (tmp_path / "late.py").write_text("import lab\ndef look(): return lab.S.get('done')")
-    call = "print(tasksprint.Executor(1).submit(look).result())"
-    done = script(tmp_path, f"import lab, tasksprint\nlab.setup()\n{line}\n{call}")
+    done = look_after_setup(tmp_path, module.replace(" = True\n", " = True\n return 1\n"), line)
     assert (done.stdout, done.stderr.count("has run the one-time setup in lab.setup")) == ("True\n", 1)
+
+
+@pytest.mark.parametrize("kind", ["subclass", "method", "vars", "late module"])
+def test_a_function_that_only_registers_runs_before_a_call_can_see_its_flag(tmp_path, kind):
+    module, line = SEEING_THE_FLAG[kind]
+    done = look_after_setup(
+        tmp_path, module, f"{line}\nfirst = look\nlook = lambda: (first(), mimetypes.guess_type('a.c')[0])"
+    )
+    assert (done.stdout, done.stderr) == ("(True, 'a/b')\n", "")
+
+
+def test_a_function_that_only_registers_runs_before_an_initializer_that_uses_its_module(tmp_path):
+    line = "def look(): lab.setup(); return mimetypes.guess_type('a.c')[0]"
+    done = look_after_setup(tmp_path, OF_KEY, line, "initializer=lambda: lab.mimetypes.add_type('d/e', '.c')")
+    assert (done.stdout, done.stderr) == ("d/e\n", "")
+
+
+def test_a_module_that_only_a_call_imports_sees_the_flag_of_a_function_that_only_registers(tmp_path):
+    done = look_after_setup(tmp_path, OF_KEY, "def look(): import late; return late.look()")
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_the_scripts_entries_in_another_registry_do_not_prevent_a_setup(tmp_path):
+    module = OF_KEY.replace(ADDS, "sqlite3.register_adapter(range, len)")
+    module += "def look(): setup(); return link.execute('select ?', [range(3)]).fetchone()"
+    done = look_after_setup(tmp_path, module, "mimetypes.types_map['.c'], look = 'd/e', lab.look")
+    assert (done.stdout, done.stderr) == ("(3,)\n", "")
 
 
 def test_a_setup_is_repeated_if_no_function_can_see_its_blank_flag(tmp_path):
@@ -189,6 +228,7 @@ FROM_FIRST_USE = {
     "tempfile.mktemp(prefix='a')": False, "time.monotonic()": False, "secrets.token_hex(COUNT)": False,
     "os.urandom(COUNT)": False, "f'{COUNT}-{os.getpid()}'": False, "random.Random().random()": False,
     "float(numpy.random.default_rng().random())": False, "numpy.random.rand()": True,
+    "len(os.listdir()) * os.environ['MODE']": True,
 }  # fmt: skip
 CHANGING_THE_ANSWERS = """
 import os, pathlib, lab, tasksprint
@@ -230,3 +270,45 @@ def test_the_scripts_change_to_the_data_in_a_flag_arrives(tmp_path, kind):
     (tmp_path / "lab.py").write_text(START + module.replace("EFFECT", "mimetypes.init()"))
     check = "print(7 in tasksprint.Executor(1).submit(lab.get).result())"
     assert script(tmp_path, f"import lab, tasksprint\nlab.get()\nlab.{change}(7)\n{check}").stdout == "True\n"
+
+
+TABLE = "link.execute('create table t(a)')"
+WITH_ROWS = """
+def add(row): setup(); link.execute('insert into t values (?)', [row])
+def look(): setup(); return link.execute('select count(*) from t').fetchone()[0]
+def try_row(): add(1); link.execute('delete from t')
+"""
+DATABASES = {
+    "import": f"{TABLE}\ndef setup(): pass{WITH_ROWS}",
+    "flag": f"class S: done = False\ndef setup():\n if not S.done: {TABLE}; S.done = True{WITH_ROWS}",
+    "plain flag": f"done = False\ndef setup():\n global done\n if not done: {TABLE}; done = True{WITH_ROWS}",
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("kind", DATABASES)
+def test_a_warning_names_a_database_in_memory_that_lacks_the_scripts_rows(tmp_path, kind):
+    done = look_after_setup(tmp_path, DATABASES[kind], "lab.add(1); look = lab.look")
+    assert done.stderr.count("lab.link is not the same in the workers as in the script: it is a database in") == 1
+
+
+@pytest.mark.parametrize(
+    ("line", "options", "printed"),
+    [
+        ("lab.add(1); look = lab.look", "initializer=lab.add, initargs=[1]", "1"),
+        ("lab.try_row(); look = lab.look", "", "0"),
+        ("look = lambda: lab.ROWS", "", "[]"),
+    ],
+)
+def test_a_database_in_memory_that_has_the_rows_or_waits_for_its_setup_causes_no_warning(
+    tmp_path, line, options, printed
+):
+    done = look_after_setup(tmp_path, DATABASES["flag"], line, options)
+    assert (done.stdout, done.stderr) == (f"{printed}\n", "")
+
+
+def test_a_method_of_the_user_is_not_taken_for_a_query_by_its_name(tmp_path):
+    (tmp_path / "tools.py").write_text("import os\nclass Place:\n def absolute(self): return os.environ['MODE']")
+    lines = ["import tools", "V = None", "def look():", " global V", " if V is None: V = tools.Place().absolute()"]
+    (tmp_path / "lab.py").write_text("\n".join([*lines, " return [V]"]))
+    assert script(tmp_path, CHANGING_THE_ANSWERS).stdout == "[True]\n"

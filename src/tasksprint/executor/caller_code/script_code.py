@@ -98,6 +98,15 @@ class ScriptCode:
                     found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
         return found
 
+    def changed_results(self) -> set[int]:
+        """Return the `id` of each object that the running code may change through a getter, as in `get()[key] = 1`."""
+        found = set[int]()
+        for code in self._called(CALLED_MAX):
+            for each in (it for it in code.effects if it.action in (ASSIGNS, effects.DROPS) and it.path[1:]):
+                with suppress(Exception):  # A proxy may raise anything when it is inspected.
+                    found.update(map(id, code.returned_on(each.path[:-1])))
+        return found
+
     def _called(self, count: int) -> Iterator[Code]:
         running = [Code(code, scope) for code, (scope, has_run) in self.own_codes.items() if has_run]
         return islice(called_from(running), len(self.own_codes) + count)

@@ -13,6 +13,7 @@ from tasksprint.worker.caller_code.owners import Names, Owner
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling.effects import ASSIGNS, DROPS
 from tasksprint.worker.pickling.layout import Route
 
 
@@ -64,6 +65,20 @@ class FieldUsers:
     def may_have_run(self, function: Route) -> bool:
         """Return whether the script, even outside its functions, or a function of a module may call a function."""
         return self.is_among(function, self.records.uses.mentioned) or any(self.functions(function))
+
+    def is_reached(self, function: Code) -> bool:
+        """Return whether the script's running code visibly calls a function of a module."""
+        return owners.route_to(function) in self.records.hints.reached
+
+    def setters_of(self, route: Route, *, is_container: bool) -> Iterator[Code]:
+        """Yield the functions that the script calls, and that store an argument or a true constant in a field."""
+        name = effects.name_of(route[-1])
+        for code in filter(self.is_reached, self.functions_with(name)):
+            for each in code.effects:
+                is_store = each.action == ASSIGNS or (each.action == DROPS and is_container)
+                is_true = any(type(it[0]) is tuple and it[0][0] for it in each.arguments[:1])
+                if is_store and (is_true or effects.uses_arguments(code.code, each)):
+                    yield from [code] * self.is_meant(route, owners.references(code, each.path, [name]))
 
     def may_have_input(self, function: Code, block: list[effects.Effect], *, has_self: bool) -> bool:
         """Return whether the script may have given a function the arguments that a block in it uses."""

@@ -96,6 +96,9 @@ class ImportedModules:
         with self._working():
             self._state.change(changes, is_frozen=is_frozen)
 
+    def report_missing_rows(self) -> None:
+        self._state.report_missing_rows()
+
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""
         if not self._user_imports:
@@ -121,6 +124,7 @@ class ImportedModules:
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):
                     self._state.compare(name)
+                self._state.run_setups()
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))

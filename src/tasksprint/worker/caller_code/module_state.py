@@ -26,6 +26,7 @@ from typing import Any
 from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.memo_dicts import is_memo
+from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
@@ -47,6 +48,7 @@ class ModuleState:
     def __init__(self, own_values: OwnValues) -> None:
         self._own_values, self._records = own_values, own_values.records
         self._flags = SetupFlags(own_values.users)
+        self._rows = MissingRows(self._records)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -89,6 +91,7 @@ class ModuleState:
         for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
             with suppress(_Unavailable):
                 self._update(number)
+        self.run_setups()
 
     def compare(self, name: str) -> None:
         """Compare a module that has been imported with the script's, unless that has been done."""
@@ -101,6 +104,19 @@ class ModuleState:
                 self._take(fields)
             if name in sys.modules:
                 self._set_flags(self._flags.revise_for(name))
+
+    def run_setups(self) -> None:
+        """Run the setups that need not wait for a call. They may read any module, so compare all of those first."""
+        while self._flags.due:
+            flag, setup = self._flags.due.pop(0)
+            with self._reporting_failure(setup.__module__):
+                try:
+                    setup()
+                finally:
+                    self._set_flags([flag])
+
+    def report_missing_rows(self) -> None:
+        self._rows.report(self._objects, lambda number: self._is_replaced(number, None))
 
     def _set_flags(self, flags: Iterable[Flag]) -> None:
         for number, holder, step, blank in flags:
@@ -284,7 +300,7 @@ class ModuleState:
                 found = fields[record.parent].get(record.step, MISSING)
                 is_free = id(found) not in self._numbers
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
-                    self._bind(number, found)
+                    self._rows.note(number, self._bind(number, found))
         self._obtain(root)
 
     def _bind(self, number: int, value: Any) -> Any:
@@ -487,15 +503,20 @@ class ModuleState:
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             self._remember(number, own)
-        is_compared = old is None and self._is_original(number)
-        if is_compared and (keys := self._own_values.own_keys(number, own, self._objects)):
+        is_original = self._is_original(number)
+        if old is None and is_original and (keys := self._own_values.own_keys(number, own, self._objects)):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
-        left = self._left_to_worker(number, own) if is_compared else set()
-        wanted = {step: item for step, item in record.fields.items() if step not in left}
+        wanted = dict(record.fields)
         if old is not None:
             wanted = {step: it for step, it in wanted.items() if not layout.is_same_atom(it, old.fields.get(step, own))}
             if any(isinstance(step, int) for step in [*wanted, *(old.fields.keys() - record.fields.keys())]):
                 wanted |= {step: item for step, item in record.fields.items() if not isinstance(step, str)}
+        if is_original:
+            changed = wanted.keys() & self._applied[number].fields.keys()
+            fields = one_time_setups.Fields(number, value, own, changed, old is not None, self._is_sendable)
+            left = one_time_setups.left_to_worker(self._flags, fields)
+            wanted = {step: item for step, item in wanted.items() if step not in left}
+            self._rows.with_setups.update([self._records.path(number)[0]] if left else ())
         self._depth += 1
         try:
             new = {
@@ -596,12 +617,9 @@ class ModuleState:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
         return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
 
-    def _left_to_worker(self, number: int, own: dict[Step, Any]) -> set[Step]:
-        def is_sendable(part: int) -> bool:
-            self._find(part)
-            return not self._obstacle(part)
-
-        return one_time_setups.left_to_worker(self._flags, number, self._objects[number], own, is_sendable)
+    def _is_sendable(self, number: int) -> bool:
+        self._find(number)
+        return not self._obstacle(number)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

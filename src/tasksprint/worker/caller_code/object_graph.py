@@ -107,6 +107,9 @@ class Hints(NamedTuple):
     # is empty if the cluster is not local, because such workers need the imports to set them.
     variables: frozenset[str] = frozenset()
     settings: Collection[str] = ()  # The keys of `settings.changed()`.
+    reached: Collection[Route] = ()  # The functions that its running code calls, directly or through each other.
+    changed_results: Collection[int] = ()  # The objects that it may change through a getter, as in `get()[key] = 1`.
+    rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

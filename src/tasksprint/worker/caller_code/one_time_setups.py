@@ -10,11 +10,12 @@ from __future__ import annotations
 import builtins
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import reduce
 from inspect import getattr_static
+from itertools import accumulate
 from types import CodeType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import owners
@@ -22,7 +23,7 @@ from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, is_output, warn
 from tasksprint.worker.pickling import bytecode, effects, layout, transient, trial_copies
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, RETURNS, TESTS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, TESTS, Effect
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 NEW_KEYS_MAX = 100  # If the script has set more keys of a dict, they are data, and none is taken for a flag.
@@ -35,17 +36,31 @@ class _Setup:
         self.results: set[str] = set()  # The fields that they assign or fill.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
         self.library_calls: list[tuple[Code, Effect]] = []  # Those whose results they use.
-        self.has_others = False
+        self.has_imports = False
+        self.has_local_calls = False  # Whether they call a method of a local variable for its effect.
+        self.has_effects = False  # Whether they do anything else.
         self.holder, self.function, self.body, self.entered = holder, Code(function, namespace), body, {function}
-        self._read(function, body)
+        self._read(self.function, body)
 
-    def has_query(self) -> bool:
+    @property
+    def is_hashed(self) -> bool:
+        """Whether they use the hash of an object, which differs in each process for a string."""
+        return self.function.code.co_name == "__hash__" or any(map(bytecode.uses_hash, self.entered))
+
+    def is_local(self, records: graph.Records, own: dict[Step, Any], parts: dict[str, int]) -> bool:
+        """Return whether the results describe the process or the machine, as a library's generator or handle does."""
+        # Release 0.4 sends the script's value after `key = key or uuid4()`, and programs may rely on that.
+        if not self.library_calls or any(it.action == ASSIGNS and it.arguments == (it.path,) for it in self.body):
+            return False
+        data = [own[it] for it in self.inputs - self.results if not (callable(own.get(it, id)) or _is_module(own[it]))]
+        if parts:
+            return not data and all(_is_of_process(records[it].signature) for it in parts.values())
         from tasksprint.worker.caller_code.machine_queries import is_query_on_first_use
 
-        return any(is_query_on_first_use(*each) for each in self.library_calls)
+        return all(map(layout.is_atom, data)) and any(is_query_on_first_use(*each) for each in self.library_calls)
 
-    def _read(self, function: CodeType, body: list[Effect]) -> None:
-        is_module, namespace = type(self.holder) is ModuleType, self.function.scope
+    def _read(self, reading: Code, body: list[Effect]) -> None:
+        function, namespace, is_module = reading.code, reading.scope, _is_module(self.holder)
         instance = dict.fromkeys(() if is_module else function.co_varnames[: function.co_argcount][:1], self.holder)
         local = effects.local_variables(function) - instance.keys()
         scope = vars(builtins) | namespace | dict.fromkeys(local) | instance
@@ -55,13 +70,20 @@ class _Setup:
             is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
             self.inputs.update(path[: -1 if action == ASSIGNS else None])
             if action == CALLS and not is_own and path[0] in namespace and path[0] not in local:
-                self.library_calls.append((Code(function, namespace), effect))
+                self.library_calls.append((reading, effect))
             if is_own and action in (CALLS, DROPS):
                 if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self.entered:
                     self.entered.add(code)
-                    self._read(code, effects.of(code))
-            elif action == IMPORTS or path[0] in local:  # A new object becomes a result only by an assignment.
-                self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in CONTAINER_METHODS)
+                    self._read(Code(code, namespace), effects.of(code))
+            elif action == IMPORTS:
+                self.has_imports = True
+                self.has_effects |= all(it.path[0] != path[1] or it.action in (ASSIGNS, IMPORTS) for it in body)
+            elif path[0] in local:  # A new object becomes a result only by an assignment.
+                if action == DROPS and path[-1] not in CONTAINER_METHODS:
+                    self.has_local_calls, (start, *steps) = True, reading.without_aliases(path)
+                    # A cursor, for example, belongs to a connection that was there before.
+                    kinds: set[type] = set(map(type, accumulate(steps, _part, initial=scope.get(start))))
+                    self.has_effects |= any(map(transient.is_handle, kinds - {ModuleType}))
             elif action == ASSIGNS or (action == DROPS and not is_output(owner, value)):
                 is_global = is_module and (path[0] in namespace or action == ASSIGNS)
                 is_rebound = action == ASSIGNS and len(path) == 1
@@ -69,7 +91,7 @@ class _Setup:
                 self.results.update([path[path[0] in instance]] if is_field or is_rebound else ())
                 depth = len(path) - isinstance(path[-1], tuple)
                 is_plain = depth < 3 if action == ASSIGNS else isinstance(owner, dict | list | set | deque | None)
-                self.has_others |= not (is_rebound or (is_field and is_plain))
+                self.has_effects |= not (is_rebound or (is_field and is_plain))
 
 
 def _is_module(value: Any) -> bool:
@@ -80,60 +102,88 @@ def _part(value: Any, step: Any) -> Any:
     return getattr_static(value, step, None) if isinstance(step, str) else None
 
 
-def left_to_worker(
-    setup_flags: SetupFlags, number: int, holder: Any, own: dict[Step, Any], is_sendable: Callable[[int], bool]
-) -> set[Step]:
-    """Return those of an object's `own` fields that a setup has filled in the script, and will fill in this worker."""
-    users, left, is_module = setup_flags.users, set[Step](), _is_module(holder)
-    record = users.records[number]
-    flags = {step for step in record.fields if _has_run(users.records, number, own, step)}
+class Fields(NamedTuple):
+    """An object of this worker that is being compared with its record."""
+
+    number: int
+    holder: Any
+    own: dict[Step, Any]
+    changed: Collection[Step]  # The fields to be set. At the first comparison, these are all.
+    is_late: bool  # Whether the script has changed them after that.
+    is_sendable: Callable[[int], bool]
+
+
+def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
+    """Return the fields that a setup has filled in the script, and will fill in this worker."""
+    users, left, (number, holder, own, *_) = setup_flags.users, set[Step](), fields
+    flags = {step for step in fields.changed if _has_run(users.records, number, own, step)}
     if len(keys := {step for step in flags if type(step) is not str}) > NEW_KEYS_MAX:
         flags -= keys
-    module = holder.__name__ if is_module else type(holder).__module__
-    if flags and record.kind in (graph.ROOT, graph.OBJECT) and module in users.code.modules:
+    module = holder.__name__ if _is_module(holder) else type(holder).__module__
+    if flags and users.records[number].kind in (graph.ROOT, graph.OBJECT) and module in users.code.modules:
         plain = {step for step in flags if step in own and type(own[step]) is not set}
         for function in users.code.functions(module):
-            for flag, body in _guarded(function, plain, is_module=is_module):
+            for flag, body in _guarded(function, plain, is_module=_is_module(holder)):
                 if flag != function.co_name or callable(own[flag]):
                     setup = _Setup(holder, vars(sys.modules[module]), function, body)
-                    flags -= {flag} & {function.co_name, *setup.results}
-                    left |= _results_left(users, number, own, setup, flag, is_sendable)
+                    if flag == function.co_name or flag in setup.results:
+                        flags.discard(flag)
+                        left |= _results_left(users, fields, setup, flag)
     others = (Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left)
     return left.union(each.step for each in others if setup_flags.stays_blank(each))
 
 
-def _results_left(
-    users: FieldUsers, number: int, own: dict[Step, Any], setup: _Setup, flag: str, is_sendable: Callable[[int], bool]
-) -> set[str]:
+def _results_left(users: FieldUsers, fields: Fields, setup: _Setup, flag: str) -> set[str]:
     """Return the results of a setup with a plain flag if this worker should run it, and otherwise nothing."""
-    records, results, function, is_module = users.records, setup.results, setup.function, _is_module(setup.holder)
-    intent, name = records.snapshot.intent, function.code.co_name
-    parts = [part for it in results if (part := records.part(number, it)) is not None]
-    # A generator or a handle from a library alone describes the process or the machine, and so does a query's answer.
-    data = [own[it] for it in setup.inputs - results if not (callable(own.get(it, id)) or _is_module(own[it]))]
-    if not setup.library_calls:
-        is_local = False
-    elif parts:
-        is_local = not data and all(_is_of_process(records[it].signature) for it in parts)
-    else:
-        is_local = all(map(layout.is_atom, data)) and setup.has_query()
-    # Release 0.4 sends the script's value after `key = key or uuid4()`, and programs may rely on that.
-    is_local &= not any(it.action == ASSIGNS and it.arguments == (it.path,) for it in setup.body)
-    # The hash of a string differs in each process.
-    is_local |= name == "__hash__" or any(map(bytecode.uses_hash, setup.entered))
-    has_others = setup.has_others or not all(map(is_sendable, parts))
-    if flag != name and not (flag in results and (has_others or is_local)):
+    records, function, is_cache = users.records, setup.function, flag == setup.function.code.co_name
+    parts = {it: part for it in setup.results if (part := records.part(fields.number, it)) is not None}
+    sendable = {it: part for it, part in parts.items() if fields.is_sendable(part)}
+    data = {it: part for it, part in sendable.items() if not _is_of_process(records[part].signature)}
+    has_effects, is_reached = setup.has_effects or sendable != parts, users.is_reached(function)
+    # Calls on a new object usually just build the data, which the script may have changed since.
+    has_others = has_effects or setup.has_imports or (setup.has_local_calls and not data)
+    if fields.is_late and not (has_effects and is_reached):
         return set()
-    returns = any(each.action == RETURNS and each.path != ((None,),) for each in function.effects)
-    is_lazy = returns or users.is_used(owners.route_to(function))
-    named = {it for it in results if not is_module or f"{setup.holder.__name__}.{it}" in intent.qualified}
-    is_changed = any(users.is_among((*users.route_of(number), it), records.uses.written) for it in named)
-    is_changed |= bool(is_module and named - intent.in_functions)
-    if is_lazy and not is_changed and not users.may_have_input(function, setup.body, has_self=not is_module):
-        return results
-    if has_others or (flag == name and is_lazy and results):
-        warn(records, function)
-    return set()
+    is_repeated_anyway = is_cache or setup.is_hashed
+    if not (is_repeated_anyway or has_others or setup.is_local(records, fields.own, parts)):
+        return set()
+    changers = {} if is_repeated_anyway else _changers(users, fields.number, setup, data)
+    is_taken = not is_repeated_anyway and not records.snapshot.intent.taken.isdisjoint(data.values())
+    if ((changers or is_taken) and not has_effects) or (flag in changers and not is_reached):
+        return set()
+    is_lazy = effects.returns_value(function.effects) or users.is_used(owners.route_to(function))
+    # Nothing tells what the script has done with the data of a late setup.
+    if not is_lazy or (fields.is_late and data) or _depends_on_script(users, fields.number, setup):
+        if has_others or (is_cache and is_lazy and setup.results):
+            warn(records, function)
+        return set()
+    for step in (step for step, name in changers.items() if name != "__init__"):  # That one is for another instance.
+        reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
+        records.report(fields.number, step, reason)
+    return setup.results
+
+
+def _changers(users: FieldUsers, number: int, setup: _Setup, data: dict[str, int]) -> dict[str, str]:
+    """Return the results that the script may have changed through a function, with the name of a setter or ""."""
+    found = {it: "" for it, part in data.items() if part in users.records.hints.changed_results}
+    for step in setup.results:
+        kind = users.records[data[step]].signature if step in data else ""
+        route = (*users.route_of(number), step)
+        setters = users.setters_of(route, is_container=kind.startswith(("builtins.", "collections.")))
+        found.update((step, each.code.co_name) for each in setters if each.code not in setup.entered)
+    return found
+
+
+def _depends_on_script(users: FieldUsers, number: int, setup: _Setup) -> bool:
+    """Return whether the script may have assigned a setup's results or chosen its arguments."""
+    records, route, is_module = users.records, users.route_of(number), _is_module(setup.holder)
+    intent = records.snapshot.intent
+    named = {it for it in setup.results if not is_module or f"{setup.holder.__name__}.{it}" in intent.qualified}
+    return (
+        any(users.is_among((*route, it), records.uses.written) for it in named)
+        or bool(is_module and named - intent.in_functions)
+        or users.may_have_input(setup.function, setup.body, has_self=not is_module)
+    )
 
 
 def _is_of_process(signature: str) -> bool:

@@ -4,6 +4,9 @@ Examples are `if not state.done:`, `if not cls._ready:` and `if name not in SEEN
 programs rely on that where the setup writes a file or loads data. So a worker runs it again only if all that it does is
 to change a registry of the standard library or a database in memory, which a worker would certainly lack. A call of
 another library does not count. Its effect may have been copied, and repeating it may undo the script's later changes.
+
+If a function does nothing but register, the worker calls it at once, and is then in the script's state. For any other
+setup, the flag stays blank until a call needs it, which is right only if no other code can see that.
 """
 
 from __future__ import annotations
@@ -11,29 +14,46 @@ from __future__ import annotations
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator
-from inspect import getattr_static
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from collections.abc import Callable, Iterator
+from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR, getattr_static
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.object_graph import Records
-from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user_scope
+from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user_scope, needs_no_argument, objects_on
 from tasksprint.worker.pickling import effects, layout, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, TESTS, Effect, Path
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.settings import REGISTRIES
 
 # What a step of a setup changes. _DATA is in the flag's place, and a _DATABASE is in memory.
-_NOTHING, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(6)
-_REGISTRIES = REGISTRIES - {"builtins"}
+_NOTHING, _OUTPUT, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(7)
 
 
-class _Setup(NamedTuple):
+class _Block(NamedTuple):
+    """The part of a function that starts with the test of a flag, and sets it."""
+
     function: Code
-    block: list[Effect]  # It starts with the test of the flag, and sets it.
-    changes: set[int]
+    effects: list[Effect]
+    changes: dict[int, set[Any]]  # Each kind of change, with the registries' modules or the databases.
+    entered: set[CodeType]  # The function, and those of the user's that the block calls.
+
+    def as_callable(self) -> Callable[[], object] | None:
+        """Return the function if it only registers something, and needs no arguments."""
+        function, lines = self.function, {line for each in self.effects for line in each.lines}
+        outside = (it for it in function.effects if it.lines.start not in lines and it.action not in (READS, IMPORTS))
+        variables = {(each,) for each in function.local_variables}
+        does_more = any(it.action != RETURNS and (it.action != ASSIGNS or it.path not in variables) for it in outside)
+        does_more |= effects.returns_value(function.effects)
+        *_, holder, found = objects_on(owners.route_to(function)[1:], function.scope)
+        found = found.__get__(None, holder) if type(found) in (classmethod, staticmethod) else found
+        is_same = type(found) in (FunctionType, MethodType) and getattr(found, "__code__", None) == function.code
+        if does_more or not is_same or self.changes.keys() - {_NOTHING, _FLAG, _REGISTRY}:
+            return None
+        is_plain = not function.code.co_flags & (CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR)
+        return found if is_plain and needs_no_argument(found) else None
 
 
 class Flag(NamedTuple):
@@ -59,7 +79,7 @@ class Flag(NamedTuple):
     @property
     def is_in_data(self) -> bool:
         """Whether the holder is a dict or an instance, which code may read as a whole."""
-        return not callable(self.holder) and type(self.holder) is not ModuleType
+        return not issubclass(type(self.holder), type | FunctionType | ModuleType)
 
     def is_on(self, code: Code, path: Path) -> bool:
         """Return whether a path in some code leads to the field, or through it."""
@@ -79,8 +99,8 @@ class Flag(NamedTuple):
             return False
         paths = (effect.path[:-1] or ("",), *effect.arguments) if effect.action == CALLS else [effect.path]
         has_key = any(type(each[0]) is tuple for each in effect.arguments[:1])
-        is_whole = type(self.step) is tuple and not has_key if effect.action == CALLS else self.is_in_data
-        may_mean = is_whole or ((self.name,),) in effect.arguments
+        reads_all = type(self.step) is tuple and not has_key if effect.action == CALLS else self.is_in_data
+        may_mean = reads_all or ((self.name,),) in effect.arguments
         return self.is_on(code, effect.path) or (may_mean and any(self.is_on(code, (*it, self.step)) for it in paths))
 
     def is_read_through_self(self, code: Code, effect: Effect) -> bool:
@@ -94,6 +114,7 @@ class Flag(NamedTuple):
 class SetupFlags:
     def __init__(self, users: FieldUsers) -> None:
         self.users = users
+        self.due: list[tuple[Flag, Callable[[], object]]] = []  # Setups to run now. Their flags are copied afterwards.
         self._copied = defaultdict[object, list[Flag]](list)  # By name. A later module may have a setup for one.
         self._blank: list[Flag] = []  # A later module may read one.
         self._modules = set[str]()  # Those for which they have been checked again.
@@ -101,17 +122,27 @@ class SetupFlags:
 
     def stays_blank(self, flag: Flag) -> bool:
         """Decide whether this worker keeps its blank flag, and so runs the setup."""
-        is_repeated = self._is_repeated(flag)
-        (self._blank if is_repeated else self._copied[flag.name]).append(flag)
-        return is_repeated
+        blocks = self._repeatable(flag)
+        if len(blocks) == 1 and self.users.is_reached(blocks[0].function) and (setup := blocks[0].as_callable()):
+            self.due.append((flag, setup))
+        elif blocks and self._can_wait(flag, blocks):
+            self._blank.append(flag)
+            links = {link for each in blocks for link in each.changes.get(_DATABASE, ())}
+            self._databases += ((flag, each, transient.state_of_handle(each)) for each in links)
+        else:
+            self._copied[flag.name].append(flag)
+            return False
+        return True
 
     def revise_for(self, module: str) -> list[Flag]:
-        """Decide again after an import. Reset the flags of the module's setups, and return those that it reads."""
+        """Decide again after an import. Reset the flags of its setups, and return those that must be copied now."""
         if module in self._modules:
             return []
         self._modules.add(module)
-        blank, self._blank = [each for each in self._blank if each.is_blank], []
-        needed = [each for each in blank if not self.stays_blank(each)]
+        blank, self._blank, needed = self._blank, [], list[Flag]()
+        for flag in (each for each in blank if each.is_blank):
+            blocks = self._repeatable(flag)
+            (self._blank if blocks and self._can_wait(flag, blocks) else needed).append(flag)
         names = [it for it in self._copied if any(home == module for home, _ in self.users.code.functions_with(it))]
         for flag in filter(self.stays_blank, [each for name in names for each in self._copied.pop(name)]):
             if flag.is_container:
@@ -123,60 +154,72 @@ class SetupFlags:
         """Return the flags that are still blank, although the database of their setup has been filled."""
         return [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
 
-    def _is_repeated(self, flag: Flag) -> bool:
-        """Return whether a flag's setups can run again. Warn if they cannot, and the worker lacks their effects."""
-        users, setups = self.users, list(self._setups(flag))
-        if not (lacking := [each for each in setups if each.changes & {_REGISTRY, _DATABASE}]):
-            return False
-        route = (*users.route_of(flag.number), flag.step)
-        if users.is_among(route, users.records.uses.written):
-            return False
-        has_self, has_registry = issubclass(type(flag.holder), type), not _REGISTRIES.isdisjoint(users.records.roots)
+    def _repeatable(self, flag: Flag) -> list[_Block]:
+        """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""
+        users, blocks = self.users, list(self._blocks(flag))
+        lacking = [each for each in blocks if each.changes.keys() & {_REGISTRY, _DATABASE}]
+        if not lacking or users.is_among(route := self._route(flag), users.records.uses.written):
+            return []
+        setters = {each.code for each in users.setters_of(route, is_container=flag.is_container)}
+        has_setter = bool(setters.difference(*(each.entered for each in blocks)))
+        if has_setter and not any(users.is_reached(each.function) for each in blocks):
+            return []
+        # The script has entries of its own in a registry that is among the roots.
         if (
-            len(lacking) < len(setups)
-            or any(each.changes & {_DATA, _OTHER} for each in setups)
-            or any(has_registry and _REGISTRY in each.changes for each in setups)  # The script has entries of its own.
-            or any(users.may_have_input(each.function, each.block, has_self=has_self) for each in setups)
-            or self._may_be_seen_blank(flag, route, setups)
+            has_setter
+            or len(lacking) < len(blocks)
+            or any(
+                each.changes.keys() & {_DATA, _OTHER}
+                or users.records.roots.keys() & each.changes.get(_REGISTRY, ())
+                or users.may_have_input(each.function, each.effects, has_self=issubclass(type(flag.holder), type))
+                for each in blocks
+            )
         ):
             warn(users.records, lacking[0].function)
-            return False
-        databases = {_database_of(*step) for each in setups for step in _steps(each.function, each.block)} - {None}
-        self._databases += ((flag, each, transient.state_of_handle(each)) for each in databases)
-        return True
+            return []
+        return blocks
 
-    def _may_be_seen_blank(self, flag: Flag, route: layout.Route, setups: list[_Setup]) -> bool:
-        """Return whether the script uses a flag, or a function of a module may read it before a setup has run."""
-        users, uses, whole = self.users, self.users.records.uses, route[:-1] if flag.is_in_data else route
+    def _can_wait(self, flag: Flag, blocks: list[_Block]) -> bool:
+        """Return False and warn if the script uses a flag, or a function may read it before a setup has run."""
+        users, uses, route = self.users, self.users.records.uses, self._route(flag)
+        whole = route[:-1] if flag.is_in_data else route
         # The script's running code may have added to a container.
         names = uses.mentioned if flag.is_container else uses.in_functions
-        if users.is_among(whole, names) or (type(flag.step) is str and users.is_among(route, names)):
-            return True
-        return any(
-            _reads_early(it, flag, setups) for step in {whole[-1], flag.step} for it in self._functions_with(step)
-        )
+        readers = (it for step in {whole[-1], flag.step} for it in self._functions_with(step))
+        is_used = users.is_among(whole, names) or (type(flag.step) is str and users.is_among(route, names))
+        if is_seen := is_used or any(_reads_early(it, flag, blocks) for it in readers):
+            warn(users.records, blocks[0].function)
+        return not is_seen
 
-    def _setups(self, flag: Flag) -> Iterator[_Setup]:
+    def _blocks(self, flag: Flag) -> Iterator[_Block]:
         for code in self._functions_with(flag.step):
             lines = {each.lines.start for each in code.effects if flag.is_read_by(code, each)}
             for line in lines.intersection(each.lines.start for each in code.effects if each.action == TESTS):
-                block = effects.guarded_at(code.code, line)
-                if (changes := {_changed_by(*each, flag) for each in _steps(code, block)}) & {_FLAG, _DATA}:
-                    yield _Setup(code, block, changes)
+                block = _Block(code, effects.guarded_at(code.code, line), {}, {code.code})
+                for kind, target in (_changed_by(*each, flag) for each in _steps(code, block.effects, block.entered)):
+                    block.changes.setdefault(kind, set()).add(target)
+                if block.changes.keys() & {_FLAG, _DATA}:
+                    yield block
+
+    def _route(self, flag: Flag) -> layout.Route:
+        return *self.users.route_of(flag.number), flag.step
 
     def _functions_with(self, step: Step) -> Iterator[Code]:
         return (it for it in self.users.functions_with(effects.name_of(step)) if it.scope["__name__"] in sys.modules)
 
 
-def _reads_early(code: Code, flag: Flag, setups: list[_Setup]) -> bool:
-    """Return whether a function reads a flag before it has run or called one of its setups."""
-    starts = {each.block[0].lines.start for each in setups if each.function.code == code.code}
+def _reads_early(code: Code, flag: Flag, blocks: list[_Block]) -> bool:
+    """Return whether a function may read a flag before it has run or called one of its setups."""
+    own = (each.effects for each in blocks if each.function.code == code.code)
+    lines, is_conditional = {it.lines.start for each in own for it in each}, False
     for each in code.effects:
         callee = code.callee(each) if each.action in (CALLS, DROPS) else None
-        if each.lines.start in starts or (callee and any(it.function.code == callee.code for it in setups)):
-            return False
-        if flag.is_read_by(code, each) or flag.is_read_through_self(code, each):
+        if each.lines.start in lines or (callee and any(it.function.code == callee.code for it in blocks)):
+            if not is_conditional:
+                return False
+        elif flag.is_read_by(code, each) or flag.is_read_through_self(code, each):
             return True
+        is_conditional |= each.action == TESTS
     return False
 
 
@@ -193,9 +236,8 @@ def is_output(holder: Any, called: Any) -> bool:
     return is_logging or called is print or called is time.sleep
 
 
-def _steps(code: Code, block: list[Effect], entered: set[CodeType] | None = None) -> Iterator[tuple[Code, Effect]]:
+def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
     """Yield some effects, with those of the user's functions in place of their calls."""
-    entered = entered or {code.code}
     for each in block:
         callee = code.callee(each) if each.action in (CALLS, DROPS) else None
         if callee is None or not is_user_scope(callee.scope):
@@ -205,37 +247,29 @@ def _steps(code: Code, block: list[Effect], entered: set[CodeType] | None = None
             yield from _steps(callee, callee.effects, entered)
 
 
-def _changed_by(code: Code, effect: Effect, flag: Flag) -> int:
+def _changed_by(code: Code, effect: Effect, flag: Flag) -> tuple[int, Any]:
+    """Return the kind of change that an effect makes, and the database or the registry's module that it concerns."""
     action, path = effect[:2]
     if action not in (ASSIGNS, DROPS):
-        return _NOTHING
+        return _NOTHING, None
     if flag.is_on(code, path):
         is_constant = bool(effect.arguments) and type(effect.arguments[0][0]) is tuple
-        return _FLAG if is_constant or type(flag.blank) is set else _DATA
+        return _FLAG if is_constant or type(flag.blank) is set else _DATA, None
     is_local, first = path[0] in code.local_variables, code.definitions.get(path[0])
-    found = code.objects_on(path)
-    is_new = is_local and (type(found[1]) is Instance or _source_of(code, path) == ("",))
+    found, source = code.objects_on(path), code.without_aliases(path) if is_local else path
+    is_new = is_local and (type(found[1]) is Instance or code.without_aliases(path[:1]) == ("",))
     if action == ASSIGNS:
-        return _NOTHING if is_new or (is_local and not path[1:]) else _OTHER
-    if (is_new and path[-1] in effects.CONTAINER_METHODS) or path == ("print",) or is_output(*found[-2:]):
-        return _NOTHING
-    if _database_of(code, effect) is not None:
-        return _DATABASE
-    module = first.path[0] if is_local and first and first.action == effects.IMPORTS else _module_of(found[1])
-    is_registry = module.partition(".")[0].lstrip("_") in _REGISTRIES and effects.RESULT not in path
-    return _REGISTRY if is_registry else _OTHER
-
-
-def _source_of(code: Code, path: Path) -> Path:
-    """Return what a path's variable is first assigned if that is local, and otherwise the path."""
-    first = code.definitions.get(path[0]) if path[0] in code.local_variables else None
-    return first.arguments[0] if first and first.arguments else path
-
-
-def _database_of(code: Code, effect: Effect) -> Any:
-    """Return the database in memory that a statement uses, directly or through a cursor."""
-    found = code.objects_on(effect.path) + code.objects_on(_source_of(code, effect.path))
-    return next((it for it in found if effect.action == DROPS and set(transient.database_files(it)) == {""}), None)
+        return _NOTHING if is_new or (is_local and not path[1:]) else _OTHER, None
+    if is_new and path[-1] in effects.CONTAINER_METHODS:
+        return _NOTHING, None
+    if path == ("print",) or is_output(*found[-2:]):
+        return _OUTPUT, None
+    for each in (*found, *code.objects_on(source)):  # The latter is for a cursor.
+        if set(transient.database_files(each)) == {""}:
+            return _DATABASE, each
+    module = first.path[0] if is_local and first and first.action == IMPORTS else _module_of(found[1])
+    top = module.partition(".")[0].lstrip("_")
+    return _REGISTRY if top in REGISTRIES - {"builtins"} and effects.RESULT not in path else _OTHER, top
 
 
 def _module_of(value: Any) -> str:

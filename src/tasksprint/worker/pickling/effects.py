@@ -126,6 +126,10 @@ def uses_arguments(code: CodeType, assignment: Effect) -> bool:
     return bool(parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
 
 
+def returns_value(found: Iterable[Effect]) -> bool:
+    return any(each.action == RETURNS and each.path != ((None,),) for each in found)
+
+
 def guarded_at(code: CodeType, line: int) -> list[Effect]:
     """Return the tests in a line, and what depends on them. After `if done: return`, that is all the rest."""
     found = of(code)

@@ -98,6 +98,12 @@ def state_of_handle(handle: Any) -> object:
     return None
 
 
+def rows_in_memory(handle: Any) -> int:
+    """Return the number of tables and rows, up to `ROWS_MAX`, if this is a SQLite database in memory."""
+    state = state_of_handle(handle) if database_files(handle)[:1] == [""] else None
+    return len(state) if type(state) is list else 0
+
+
 def database_files(handle: Any) -> list[str]:
     """Return the main file and the attached ones if this is an open SQLite database. One in memory has the name ""."""
     with suppress(Exception):

@@ -1,0 +1,139 @@
+"""What the script does to the results of a one-time setup arrives, even if a worker would otherwise repeat it."""
+
+import pytest
+from tests.cluster.running import script
+
+GLOBAL = "V = None\ndef get():\n global V\n if V is None: SETUP\n return V\n"
+INSTANCE = """
+class C:
+ def __init__(self, v=None): self.v = v
+ @property
+ def value(self):
+  if self.v is None: SETUP; self.v = V
+  return self.v
+ def use(self, v): self.v = v
+ def put(self, v): self.value['a'] = v
+c = C()
+def get(): return c.value
+"""
+SETTER = GLOBAL + "def use(v):\n global V\n V = v"
+# Each has a module, and a line of the script after which `get` returns the same with `fork` and with `spawn`.
+REPLACING = {
+    "setter": (SETTER, "lab.use(7)"),
+    "setter_and_getter": (SETTER, "lab.get(); lab.use(7)"),
+    "constant": (GLOBAL + "def use():\n global V\n V = 7", "lab.use()"),
+    "method": (INSTANCE, "lab.c.use(7)"),
+    "constructor": (INSTANCE, "lab.c = lab.C(7)"),
+}
+CHANGING = {
+    "item": (GLOBAL, "lab.get()['a'] = 7"),
+    "container_method": (GLOBAL, "lab.get().update(a=7)"),
+    "variable": (GLOBAL, "def change():\n found = lab.get()\n found['b'].append(7)\nchange()"),
+    "global": (GLOBAL, "FOUND = lab.get()\n(lambda: FOUND['b'].append(7))()"),
+    "function": (GLOBAL + "def put(v): get()['a'] = v", "lab.put(7)"),
+    "function_on_global": (GLOBAL + "def put(v): get(); V.update(a=v)", "lab.put(7)"),
+    "outer_getter": (GLOBAL + "def part(): return get()['b']", "lab.part().append(7)"),
+    "property": (INSTANCE, "lab.c.value['a'] = 7"),
+    "property_in_method": (INSTANCE, "lab.c.put(7)"),
+}
+DATA = "{'a': 1, 'b': []}"
+WITH_IMPORT, WITH_FILE = f"import copy; V = copy.copy({DATA})", f"file = open(__file__); V = {DATA}; file.close()"
+END = """
+if __name__ == "__main__":
+    with tasksprint.Executor(1) as ex:
+        print([each.__name__ for each in MODULES if ex.submit(each.get).result() != each.get()])
+"""
+
+
+def run(folder, forms, setup):
+    lines = []
+    for name, (module, line) in forms.items():
+        (folder / f"of_{name}.py").write_text("import mimetypes, uuid\n" + module.replace("SETUP", setup))
+        lines += [f"import of_{name}", line.replace("lab.", f"of_{name}.")]
+    lines += ["import tasksprint", f"MODULES = {', '.join(f'of_{name}' for name in forms)},", END]
+    return script(folder, "\n".join(lines))
+
+
+@pytest.mark.parametrize("setup", ["V = uuid.uuid4().hex", WITH_IMPORT, "file = open(__file__); V = 1; file.close()"])
+def test_a_value_from_a_setter_replaces_that_from_first_use(tmp_path, setup):
+    done = run(tmp_path, REPLACING, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.parametrize("setup", [WITH_IMPORT, WITH_FILE])
+def test_a_change_through_a_getter_arrives(tmp_path, setup):
+    done = run(tmp_path, CHANGING, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_data_that_is_built_with_local_calls_is_copied_as_in_release_0_4(tmp_path):
+    done = run(tmp_path, {"argument": (GLOBAL, "dict.update(lab.get(), a=7)")}, WITH_FILE)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_a_setter_can_prevent_a_setup_with_other_effects(tmp_path):
+    look = "def get():\n SETUP\n return mimetypes.guess_type('a.zz')\n"
+    forms = {
+        "global": (
+            "done = False\ndef stop():\n global done\n done = True\n" + look.replace(" SETUP", " global done\n SETUP"),
+            "lab.stop()",
+        ),
+        "class": (
+            "class S: done = False\ndef stop(): S.done = True\n"
+            + look.replace("SETUP", "if not S.done: ADD; S.done = True"),
+            "lab.stop()",
+        ),
+    }
+    adds = "mimetypes.add_type('a/b', '.zz')"
+    forms = {name: (module.replace("ADD", adds), line) for name, (module, line) in forms.items()}
+    done = run(tmp_path, forms, f"if not done: {adds}; done = True")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("form", [REPLACING["setter_and_getter"], CHANGING["item"]])
+def test_a_warning_names_a_changed_result_of_a_setup_that_must_be_repeated(tmp_path, form):
+    done = run(tmp_path, {"lab": form}, f"mimetypes.init(); V = {DATA}")
+    assert (
+        done.stderr.count("of_lab.V is not the same in the workers as in the script: the script may have changed") == 1
+    )
+
+
+def test_a_setter_that_only_a_call_uses_does_not_make_workers_share_a_value(tmp_path):
+    done = run(tmp_path, {"lab": (SETTER, "lab.get()\ndef call(): lab.use(7)")}, "V = uuid.uuid4().hex")
+    assert (done.stdout, done.stderr) == ("['of_lab']\n", "")
+
+
+LATE = """
+import lab, tasksprint
+with tasksprint.Executor(1) as ex:
+    ex.submit(lab.ping).result()
+    lab.get()
+    print(ex.submit(lab.get).result())
+"""
+REGISTERS = "mimetypes.add_type('a/b', '.zz')"
+
+
+@pytest.mark.parametrize(
+    ("start", "flag", "effect"),
+    [
+        ("done = False", "done", REGISTERS),
+        ("class S: done = False", "S.done", REGISTERS),
+        ("S = {'done': False}", "S['done']", REGISTERS),
+        ("done = False", "done", f"link.execute('create table t(a)'); link.execute('select * from t'); {REGISTERS}"),
+    ],
+)
+def test_a_setup_that_the_script_runs_after_the_first_call_has_its_effects(tmp_path, start, flag, effect):
+    lines = ["import mimetypes, sqlite3", "link = sqlite3.connect(':memory:')", start, "def ping(): pass", "def get():"]
+    lines += [" global done", f" if not {flag}: {effect}; {flag} = True", " return mimetypes.guess_type('a.zz')[0]"]
+    (tmp_path / "lab.py").write_text("\n".join(lines))
+    done = script(tmp_path, LATE)
+    assert (done.stdout, done.stderr) == ("a/b\n", "")
+
+
+@pytest.mark.warns
+def test_the_data_of_a_late_setup_is_copied_with_a_warning(tmp_path):
+    setup = f"def get():\n global done\n if not done: {REGISTERS}; ROWS.append(1); done = True\n return ROWS"
+    (tmp_path / "lab.py").write_text(f"import mimetypes\ndone, ROWS = False, []\ndef ping(): pass\n{setup}")
+    done = script(tmp_path, LATE)
+    assert (done.stdout, done.stderr.count("one-time setup in lab.get")) == ("[1]\n", 1)
