@@ -20,7 +20,7 @@ SETTER = GLOBAL + "def use(v):\n global V\n V = v"
 # Each has a module, and a line of the script after which `get` returns the same with `fork` and with `spawn`.
 REPLACING = {
     "setter": (SETTER, "lab.use(7)"),
-    "setter_and_getter": (SETTER, "lab.get(); lab.use(7)"),
+    "setter_and_getter": (SETTER, "lab.get(); lab.use('a text')"),
     "constant": (GLOBAL + "def use():\n global V\n V = 7", "lab.use()"),
     "method": (INSTANCE, "lab.c.use(7)"),
     "constructor": (INSTANCE, "lab.c = lab.C(7)"),
@@ -102,6 +102,25 @@ def test_a_warning_names_a_changed_result_of_a_setup_that_must_be_repeated(tmp_p
 def test_a_setter_that_only_a_call_uses_does_not_make_workers_share_a_value(tmp_path):
     done = run(tmp_path, {"lab": (SETTER, "lab.get()\ndef call(): lab.use(7)")}, "V = uuid.uuid4().hex")
     assert (done.stdout, done.stderr) == ("['of_lab']\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("module", "line", "setup"),
+    [
+        (SETTER, "lab.get()\nif not lab.get(): lab.use(7)", "V = uuid.uuid4().hex"),
+        (SETTER, "lab.get()\nif not lab.get(): lab.use(7)", "from tempfile import mktemp; V = mktemp(prefix='a')"),
+        (GLOBAL, "lab.get()['a'] = 1", "import os; V = {'a': 1, 'pid': os.getpid()}"),
+    ],
+)
+def test_workers_keep_a_value_of_their_process_with_a_warning_if_it_may_be_changed(tmp_path, module, line, setup):
+    done = run(tmp_path, {"lab": (module, line)}, setup)
+    assert (done.stdout, done.stderr.count("the script may have changed it")) == ("['of_lab']\n", 1)
+
+
+def test_a_setter_replaces_a_default_from_the_environment(tmp_path):
+    done = run(tmp_path, {"lab": (SETTER, "lab.get(); lab.use(3 + 4)")}, "import os; V = os.getenv('NAME', 'a')")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
 LATE = """

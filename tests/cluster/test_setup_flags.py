@@ -279,6 +279,8 @@ def look(): setup(); return link.execute('select count(*) from t').fetchone()[0]
 def try_row(): add(1); link.execute('delete from t')
 """
 DATABASES = {
+    "first use": f"link = None\ndef setup():\n global link\n if not link: link = sqlite3.connect(':memory:'); {TABLE}"
+    + WITH_ROWS,
     "import": f"{TABLE}\ndef setup(): pass{WITH_ROWS}",
     "flag": f"class S: done = False\ndef setup():\n if not S.done: {TABLE}; S.done = True{WITH_ROWS}",
     "plain flag": f"done = False\ndef setup():\n global done\n if not done: {TABLE}; done = True{WITH_ROWS}",

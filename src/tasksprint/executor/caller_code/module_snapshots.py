@@ -20,7 +20,6 @@ from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
-from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED
@@ -115,14 +114,15 @@ class ModuleSnapshots:
         copied = qualified.intersection(name for name, variable in script.imports if variable in self.sent_globals)
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
+        texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
         opaque = ((it, self._objects.nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE)
         hints = Hints(
             uses,
-            script.strings_among(steps | graph.DYNAMIC_ACCESS),
+            script.strings_among(steps | graph.DYNAMIC_ACCESS | texts),
             only(script.computed),
             copied,
             settings={*settings.changed()},
-            reached={route_to(Code(*each)) for each in script.reached.items() if each[0] not in script.own_codes},
+            reached={route_to(each) for each in script.called if each.code not in script.own_codes},
             changed_results={self._objects.numbers.get(each, -1) for each in script.changed_results()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
         )

@@ -97,7 +97,7 @@ class ImportedModules:
             self._state.change(changes, is_frozen=is_frozen)
 
     def report_missing_rows(self) -> None:
-        self._state.report_missing_rows()
+        self._state.rows.report()
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""

@@ -129,11 +129,14 @@ class MachineQueries:
         return issubclass(value if type(value) is type else type(value), Path) or _home(value) == Path.__module__
 
 
-def is_query_on_first_use(code: Code, call: Effect) -> bool:
-    """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4."""
+def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool) -> bool:
+    """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4.
+
+    Without `of_machine`, a question about a variable or a path does not count.
+    """
     if RESULT in call.path:
         is_of_path = _home(code.value_of(call.path[: call.path.index(RESULT)])).startswith("pathlib")
-        return is_of_path and call.path[-1] in ("absolute", "expanduser", "is_dir")
+        return of_machine and is_of_path and call.path[-1] in ("absolute", "expanduser", "is_dir")
     holder, function = None, code.value_of(call.path[:1])
     for step in map(str, call.path[1:]):  # A library may load a module on first use, as numpy does with `random`.
         is_namespace = issubclass(type(function), type | ModuleType)
@@ -143,7 +146,10 @@ def is_query_on_first_use(code: Code, call: Effect) -> bool:
     if holder is os.environ or _is_among(function, _NOT_REPEATED):
         return False
     kinds = {type(path[0][0]) if type(path[0]) is tuple else object for path in call.arguments}
-    is_listed = _is_among(function, (*_QUERIES, os.urandom)) or _home(function) in ("secrets", "tempfile")
+    is_listed = _is_among(function, (*(_QUERIES if of_machine else _CLOCKS), os.urandom)) or _home(function) in (
+        "secrets",
+        "tempfile",
+    )
     return is_listed or (_is_library_function(function) and _gets_no_data(function, kinds))
 
 

@@ -48,7 +48,7 @@ class ModuleState:
     def __init__(self, own_values: OwnValues) -> None:
         self._own_values, self._records = own_values, own_values.records
         self._flags = SetupFlags(own_values.users)
-        self._rows = MissingRows(self._records)
+        self.rows = MissingRows(own_values.users)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -104,6 +104,7 @@ class ModuleState:
                 self._take(fields)
             if name in sys.modules:
                 self._set_flags(self._flags.revise_for(name))
+                self.rows.note_import(name)
 
     def run_setups(self) -> None:
         """Run the setups that need not wait for a call. They may read any module, so compare all of those first."""
@@ -114,9 +115,6 @@ class ModuleState:
                     setup()
                 finally:
                     self._set_flags([flag])
-
-    def report_missing_rows(self) -> None:
-        self._rows.report(self._objects, lambda number: self._is_replaced(number, None))
 
     def _set_flags(self, flags: Iterable[Flag]) -> None:
         for number, holder, step, blank in flags:
@@ -300,7 +298,7 @@ class ModuleState:
                 found = fields[record.parent].get(record.step, MISSING)
                 is_free = id(found) not in self._numbers
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
-                    self._rows.note(number, self._bind(number, found))
+                    self._bind(number, found)
         self._obtain(root)
 
     def _bind(self, number: int, value: Any) -> Any:
@@ -516,7 +514,7 @@ class ModuleState:
             fields = one_time_setups.Fields(number, value, own, changed, old is not None, self._is_sendable)
             left = one_time_setups.left_to_worker(self._flags, fields)
             wanted = {step: item for step, item in wanted.items() if step not in left}
-            self._rows.with_setups.update([self._records.path(number)[0]] if left else ())
+            self.rows.with_setups.update(self._own_values.users.route_of(number)[:1] if left else ())
         self._depth += 1
         try:
             new = {

@@ -11,7 +11,9 @@ import builtins
 import sys
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from functools import reduce
+from importlib import import_module
 from inspect import getattr_static
 from itertools import accumulate
 from types import CodeType, ModuleType
@@ -36,7 +38,7 @@ class _Setup:
         self.results: set[str] = set()  # The fields that they assign or fill.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
         self.library_calls: list[tuple[Code, Effect]] = []  # Those whose results they use.
-        self.has_imports = False
+        self.imports: set[str] = set()  # The packages that they import.
         self.has_local_calls = False  # Whether they call a method of a local variable for its effect.
         self.has_effects = False  # Whether they do anything else.
         self.holder, self.function, self.body, self.entered = holder, Code(function, namespace), body, {function}
@@ -55,9 +57,15 @@ class _Setup:
         data = [own[it] for it in self.inputs - self.results if not (callable(own.get(it, id)) or _is_module(own[it]))]
         if parts:
             return not data and all(_is_of_process(records[it].signature) for it in parts.values())
+        return all(map(layout.is_atom, data)) and self.has_query(of_machine=True)
+
+    def has_query(self, *, of_machine: bool) -> bool:
         from tasksprint.worker.caller_code.machine_queries import is_query_on_first_use
 
-        return all(map(layout.is_atom, data)) and any(is_query_on_first_use(*each) for each in self.library_calls)
+        for name in self.imports.intersection(sys.stdlib_module_names):  # Calls are resolved to their functions.
+            with suppress(ImportError):
+                import_module(name)
+        return any(is_query_on_first_use(*each, of_machine=of_machine) for each in self.library_calls)
 
     def _read(self, reading: Code, body: list[Effect]) -> None:
         function, namespace, is_module = reading.code, reading.scope, _is_module(self.holder)
@@ -69,14 +77,15 @@ class _Setup:
             owner, value = (reduce(_part, steps, scope.get(path[0])) for steps in (path[1:-1], path[1:]))
             is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
             self.inputs.update(path[: -1 if action == ASSIGNS else None])
-            if action == CALLS and not is_own and path[0] in namespace and path[0] not in local:
+            is_imported = (first := reading.definitions.get(path[0])) and first.action == IMPORTS
+            if action == CALLS and not is_own and (is_imported or (path[0] in namespace and path[0] not in local)):
                 self.library_calls.append((reading, effect))
             if is_own and action in (CALLS, DROPS):
                 if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self.entered:
                     self.entered.add(code)
                     self._read(Code(code, namespace), effects.of(code))
             elif action == IMPORTS:
-                self.has_imports = True
+                self.imports.add(path[0].partition(".")[0])
                 self.has_effects |= all(it.path[0] != path[1] or it.action in (ASSIGNS, IMPORTS) for it in body)
             elif path[0] in local:  # A new object becomes a result only by an assignment.
                 if action == DROPS and path[-1] not in CONTAINER_METHODS:
@@ -141,16 +150,20 @@ def _results_left(users: FieldUsers, fields: Fields, setup: _Setup, flag: str) -
     data = {it: part for it, part in sendable.items() if not _is_of_process(records[part].signature)}
     has_effects, is_reached = setup.has_effects or sendable != parts, users.is_reached(function)
     # Calls on a new object usually just build the data, which the script may have changed since.
-    has_others = has_effects or setup.has_imports or (setup.has_local_calls and not data)
+    has_others = has_effects or bool(setup.imports) or (setup.has_local_calls and not data)
     if fields.is_late and not (has_effects and is_reached):
         return set()
     is_repeated_anyway = is_cache or setup.is_hashed
     if not (is_repeated_anyway or has_others or setup.is_local(records, fields.own, parts)):
         return set()
     changers = {} if is_repeated_anyway else _changers(users, fields.number, setup, data)
-    is_taken = not is_repeated_anyway and not records.snapshot.intent.taken.isdisjoint(data.values())
-    if ((changers or is_taken) and not has_effects) or (flag in changers and not is_reached):
+    if flag in changers and not is_reached:
         return set()
+    if not (has_effects or is_repeated_anyway) and (changers or records.snapshot.intent.taken & {*data.values()}):
+        # The change may be under a condition, so workers must not share a temporary directory or the like for it.
+        is_spelled_out = flag in changers and _is_spelled_out(records, records[fields.number].fields[flag])
+        if is_spelled_out or (data == parts and not setup.has_query(of_machine=False)):
+            return set()
     is_lazy = effects.returns_value(function.effects) or users.is_used(owners.route_to(function))
     # Nothing tells what the script has done with the data of a late setup.
     if not is_lazy or (fields.is_late and data) or _depends_on_script(users, fields.number, setup):
@@ -184,6 +197,12 @@ def _depends_on_script(users: FieldUsers, number: int, setup: _Setup) -> bool:
         or bool(is_module and named - intent.in_functions)
         or users.may_have_input(setup.function, setup.body, has_self=not is_module)
     )
+
+
+def _is_spelled_out(records: graph.Records, item: Any) -> bool:
+    """Return whether the value of a field is a text in the script's code, or is on its command line."""
+    arguments = (word.rpartition("=")[2] for word in sys.argv[1:])
+    return type(item) is not list and (item in records.hints.strings or str(item) in arguments)
 
 
 def _is_of_process(signature: str) -> bool:

@@ -140,7 +140,8 @@ def called_from(starts: Iterable[Code]) -> Iterator[Code]:
         inner = (each for each in code.code.co_consts if type(each) is CodeType and code.code.co_flags & CO_OPTIMIZED)
         found += (Code(it, code.scope, {name: code.value_of((name,)) for name in it.co_freevars}) for it in inner)
         for each in found:
-            if (key := (each.code, *(id(_class_or(it)) for it in each.bound.values()))) not in seen:
+            # Two modules may have equal code.
+            if (key := (each.code, id(each.scope), *(id(_class_or(it)) for it in each.bound.values()))) not in seen:
                 seen.add(key)
                 waiting.append(each)
 
