@@ -1,6 +1,7 @@
 """What the script does to the results of a one-time setup arrives, even if a worker would otherwise repeat it."""
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 GLOBAL = "V = None\ndef get():\n global V\n if V is None: SETUP\n return V\n"
@@ -29,29 +30,30 @@ CHANGING = {
     "item": (GLOBAL, "lab.get()['a'] = 7"),
     "container_method": (GLOBAL, "lab.get().update(a=7)"),
     "variable": (GLOBAL, "def change():\n found = lab.get()\n found['b'].append(7)\nchange()"),
-    "global": (GLOBAL, "FOUND = lab.get()\n(lambda: FOUND['b'].append(7))()"),
+    "global": (GLOBAL, "FOUND = lab.get()\ndef add(): FOUND['b'].append(7)\nadd()"),
     "function": (GLOBAL + "def put(v): get()['a'] = v", "lab.put(7)"),
     "function_on_global": (GLOBAL + "def put(v): get(); V.update(a=v)", "lab.put(7)"),
     "outer_getter": (GLOBAL + "def part(): return get()['b']", "lab.part().append(7)"),
     "property": (INSTANCE, "lab.c.value['a'] = 7"),
     "property_in_method": (INSTANCE, "lab.c.put(7)"),
 }
+REGISTERS = "mimetypes.add_type('a/b', '.zz')"
 DATA = "{'a': 1, 'b': []}"
 WITH_IMPORT, WITH_FILE = f"import copy; V = copy.copy({DATA})", f"file = open(__file__); V = {DATA}; file.close()"
 END = """
 if __name__ == "__main__":
-    with tasksprint.Executor(1) as ex:
+    with tasksprint.Executor(sys.argv[1] if sys.argv[1:] else 1) as ex:
         print([each.__name__ for each in MODULES if ex.submit(each.get).result() != each.get()])
 """
 
 
-def run(folder, forms, setup):
+def run(folder, forms, setup, *address, **variables):
     lines = []
     for name, (module, line) in forms.items():
         (folder / f"of_{name}.py").write_text("import mimetypes, uuid\n" + module.replace("SETUP", setup))
         lines += [f"import of_{name}", line.replace("lab.", f"of_{name}.")]
-    lines += ["import tasksprint", f"MODULES = {', '.join(f'of_{name}' for name in forms)},", END]
-    return script(folder, "\n".join(lines))
+    lines += ["import sys, tasksprint", f"MODULES = {', '.join(f'of_{name}' for name in forms)},", END]
+    return script(folder, "\n".join(lines), *address, **variables)
 
 
 @pytest.mark.parametrize("setup", ["V = uuid.uuid4().hex", WITH_IMPORT, "file = open(__file__); V = 1; file.close()"])
@@ -63,6 +65,15 @@ def test_a_value_from_a_setter_replaces_that_from_first_use(tmp_path, setup):
 @pytest.mark.parametrize("setup", [WITH_IMPORT, WITH_FILE])
 def test_a_change_through_a_getter_arrives(tmp_path, setup):
     done = run(tmp_path, CHANGING, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_changes_and_setups_arrive_on_a_machine_that_shares_no_files(tmp_path):
+    lab = f"class S: done = False\ndef setup():\n if not S.done:\n  {REGISTERS}\n  S.done = True\n"
+    registering = lab + "def get(): return S.done, mimetypes.guess_type('a.zz')", "lab.setup()"
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        forms = REPLACING | CHANGING | {"registering": registering}
+        done = run(tmp_path, forms, WITH_IMPORT, cluster.address, **cluster.variables)
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
@@ -84,9 +95,8 @@ def test_a_setter_can_prevent_a_setup_with_other_effects(tmp_path):
             "lab.stop()",
         ),
     }
-    adds = "mimetypes.add_type('a/b', '.zz')"
-    forms = {name: (module.replace("ADD", adds), line) for name, (module, line) in forms.items()}
-    done = run(tmp_path, forms, f"if not done: {adds}; done = True")
+    forms = {name: (module.replace("ADD", REGISTERS), line) for name, (module, line) in forms.items()}
+    done = run(tmp_path, forms, f"if not done: {REGISTERS}; done = True")
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
@@ -123,6 +133,25 @@ def test_a_setter_replaces_a_default_from_the_environment(tmp_path):
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
+WORK = f"{REGISTERS}; V = 1"
+# Each has a function, a line of the script, the setup, and the number of warnings.
+DOING_THE_SETUP = {
+    "constant": (f"def again():\n global V\n {WORK}", "lab.again()", WORK, 0),
+    "second_getter": (f"def other():\n global V\n if not V: {WORK}\n return V", "lab.get(); lab.other()", WORK, 0),
+    "argument": (f"def use(v):\n global V\n {REGISTERS}; V = v", "lab.use(1)", WORK, 1),
+    "unsendable": ("def use(v):\n global V\n V = open(v)", "lab.use(__file__)", "V = open(__file__)", 1),
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("kind", DOING_THE_SETUP)
+def test_a_setup_runs_in_the_worker_if_another_function_has_done_its_work_in_the_script(tmp_path, kind):
+    function, line, setup, warning_count = DOING_THE_SETUP[kind]
+    getter = GLOBAL.replace("return V", "return bool(V), mimetypes.guess_type('a.zz')")
+    done = run(tmp_path, {"lab": (getter + function, line)}, setup)
+    assert (done.stdout, done.stderr.count("RuntimeWarning")) == ("[]\n", warning_count)
+
+
 LATE = """
 import lab, tasksprint
 with tasksprint.Executor(1) as ex:
@@ -130,7 +159,6 @@ with tasksprint.Executor(1) as ex:
     lab.get()
     print(ex.submit(lab.get).result())
 """
-REGISTERS = "mimetypes.add_type('a/b', '.zz')"
 
 
 @pytest.mark.parametrize(
@@ -156,3 +184,10 @@ def test_the_data_of_a_late_setup_is_copied_with_a_warning(tmp_path):
     (tmp_path / "lab.py").write_text(f"import mimetypes\ndone, ROWS = False, []\ndef ping(): pass\n{setup}")
     done = script(tmp_path, LATE)
     assert (done.stdout, done.stderr.count("one-time setup in lab.get")) == ("[1]\n", 1)
+
+
+def test_a_late_setup_that_acts_outside_the_process_is_not_repeated_as_in_release_0_4(tmp_path):
+    setup = "def get():\n global done\n if not done: os.mkdir('made'); done = True\n return done"
+    (tmp_path / "lab.py").write_text(f"import os\ndone = False\ndef ping(): pass\n{setup}")
+    done = script(tmp_path, LATE)
+    assert (done.stdout, done.stderr) == ("True\n", "")

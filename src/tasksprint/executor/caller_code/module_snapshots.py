@@ -20,6 +20,7 @@ from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
+from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED
@@ -122,7 +123,7 @@ class ModuleSnapshots:
             only(script.computed),
             copied,
             settings={*settings.changed()},
-            reached={route_to(each) for each in script.called if each.code not in script.own_codes},
+            reached={route_to(Code(*each)) for each in script.called if each[0] not in script.own_codes},
             changed_results={self._objects.numbers.get(each, -1) for each in script.changed_results()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
         )

@@ -55,9 +55,10 @@ class ScriptCode:
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
-        self.called = list(self._called(CALLED_MAX))  # The running code, and the functions that it calls.
-        self.reached = {each.code for each in self.called}
-        self.uses.add_changes_by(self.called)
+        self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
+        # The running code, and the functions that it calls, with their globals. Arguments must not be kept alive.
+        self.called = [(each.code, each.scope) for each in called]
+        self.reached = {each.code for each in called}
         for code, (namespace, _) in self.own_codes.items():
             if code.co_name == "<module>" and namespace.get("__name__") == "__main__":
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
@@ -102,10 +103,12 @@ class ScriptCode:
     def changed_results(self) -> set[int]:
         """Return the `id` of each object that the running code may change through a getter, as in `get()[key] = 1`."""
         found = set[int]()
-        for code in self.called:
+        for code in self._called(CALLED_MAX):
             for each in (it for it in code.effects if it.action in (ASSIGNS, effects.DROPS) and it.path[1:]):
                 with suppress(Exception):  # A proxy may raise anything when it is inspected.
                     found.update(map(id, code.returned_on(each.path[:-1])))
+                    # A global of the script may hold such a result.
+                    found.update(map(id, code.objects_on(each.path[:-1]) if code.code in self.own_codes else ()))
         return found
 
     def _called(self, count: int) -> Iterator[Code]:

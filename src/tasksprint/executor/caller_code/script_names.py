@@ -22,10 +22,10 @@ _ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:
     """Return how the script uses some names, which are fields of the modules or of the objects in them."""
     found = defaultdict[str, dict[Any, set[Owner]]](dict)
-    scopes = {(each, id(scope)): scope for each, (scope, _) in script.own_codes.items()}
-    scopes |= {(each.code, id(each.scope)): each.scope for each in script.called}
+    own = ((each, scope) for each, (scope, _) in script.own_codes.items())
+    codes = {(each, id(scope)): (each, scope) for each, scope in (*own, *script.called)}
     is_rebound = _rebound(script).__contains__
-    for each, scope in ((it, scope) for (it, _), scope in scopes.items() if not _is_generated(it, scope)):
+    for each, scope in (it for it in codes.values() if not _is_generated(*it)):
         for field, used in _uses_in(Code(each, scope, is_rebound=is_rebound), script, names):
             for name, owner in used:  # An owner with one name is a module, because that of a class also has `object`.
                 found[field].setdefault(name, set()).add(

@@ -13,7 +13,7 @@ from tasksprint.worker.caller_code.owners import Names, Owner
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import bytecode, effects, layout
-from tasksprint.worker.pickling.effects import ASSIGNS, DROPS
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, TESTS
 from tasksprint.worker.pickling.layout import Route
 
 
@@ -71,12 +71,13 @@ class FieldUsers:
         return owners.route_to(function) in self.records.hints.reached
 
     def setters_of(self, route: Route, *, is_container: bool) -> Iterator[Code]:
-        """Yield the functions that the script calls, and that store an argument or a true constant in a field."""
+        """Yield the functions that the script calls, and that store an argument in a field, or only a true constant."""
         name = effects.name_of(route[-1])
         for code in filter(self.is_reached, self.functions_with(name)):
+            is_plain = {it.action for it in code.effects}.isdisjoint([CALLS, DROPS, TESTS])
             for each in code.effects:
                 is_store = each.action == ASSIGNS or (each.action == DROPS and is_container)
-                is_true = any(type(it[0]) is tuple and it[0][0] for it in each.arguments[:1])
+                is_true = is_plain and any(type(it[0]) is tuple and it[0][0] for it in each.arguments[:1])
                 if is_store and (is_true or effects.uses_arguments(code.code, each)):
                     yield from [code] * self.is_meant(route, owners.references(code, each.path, [name]))
 

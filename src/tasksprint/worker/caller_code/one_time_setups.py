@@ -129,7 +129,9 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     if len(keys := {step for step in flags if type(step) is not str}) > NEW_KEYS_MAX:
         flags -= keys
     module = holder.__name__ if _is_module(holder) else type(holder).__module__
-    if flags and users.records[number].kind in (graph.ROOT, graph.OBJECT) and module in users.code.modules:
+    # Release 0.4 copies whatever changes after the first call, so only `setup_flags` may repeat a late setup.
+    is_plain = not fields.is_late and users.records[number].kind in (graph.ROOT, graph.OBJECT)
+    if flags and is_plain and module in users.code.modules:
         plain = {step for step in flags if step in own and type(own[step]) is not set}
         for function in users.code.functions(module):
             for flag, body in _guarded(function, plain, is_module=_is_module(holder)):
@@ -148,42 +150,42 @@ def _results_left(users: FieldUsers, fields: Fields, setup: _Setup, flag: str) -
     parts = {it: part for it in setup.results if (part := records.part(fields.number, it)) is not None}
     sendable = {it: part for it, part in parts.items() if fields.is_sendable(part)}
     data = {it: part for it, part in sendable.items() if not _is_of_process(records[part].signature)}
-    has_effects, is_reached = setup.has_effects or sendable != parts, users.is_reached(function)
+    has_effects = setup.has_effects or sendable != parts
     # Calls on a new object usually just build the data, which the script may have changed since.
     has_others = has_effects or bool(setup.imports) or (setup.has_local_calls and not data)
-    if fields.is_late and not (has_effects and is_reached):
-        return set()
     is_repeated_anyway = is_cache or setup.is_hashed
     if not (is_repeated_anyway or has_others or setup.is_local(records, fields.own, parts)):
         return set()
     changers = {} if is_repeated_anyway else _changers(users, fields.number, setup, data)
-    if flag in changers and not is_reached:
+    setter = changers.get(flag)
+    is_set = setter is not None and sendable == parts and all(it.action != DROPS for it in setter.effects)
+    if is_set and not users.is_reached(function):
         return set()
-    if not (has_effects or is_repeated_anyway) and (changers or records.snapshot.intent.taken & {*data.values()}):
+    if changers and not has_effects:
         # The change may be under a condition, so workers must not share a temporary directory or the like for it.
-        is_spelled_out = flag in changers and _is_spelled_out(records, records[fields.number].fields[flag])
+        is_spelled_out = is_set and _is_spelled_out(records, records[fields.number].fields[flag])
         if is_spelled_out or (data == parts and not setup.has_query(of_machine=False)):
             return set()
     is_lazy = effects.returns_value(function.effects) or users.is_used(owners.route_to(function))
-    # Nothing tells what the script has done with the data of a late setup.
-    if not is_lazy or (fields.is_late and data) or _depends_on_script(users, fields.number, setup):
+    if not is_lazy or _depends_on_script(users, fields.number, setup):
         if has_others or (is_cache and is_lazy and setup.results):
             warn(records, function)
         return set()
-    for step in (step for step, name in changers.items() if name != "__init__"):  # That one is for another instance.
-        reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
-        records.report(fields.number, step, reason)
+    for step, each in changers.items():
+        if each is None or each.code.co_name != "__init__":  # That one is probably for another instance.
+            reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
+            records.report(fields.number, step, reason)
     return setup.results
 
 
-def _changers(users: FieldUsers, number: int, setup: _Setup, data: dict[str, int]) -> dict[str, str]:
-    """Return the results that the script may have changed through a function, with the name of a setter or ""."""
-    found = {it: "" for it, part in data.items() if part in users.records.hints.changed_results}
+def _changers(users: FieldUsers, number: int, setup: _Setup, data: dict[str, int]) -> dict[str, Code | None]:
+    """Return the results that the script may have changed, each with its setter, or None if that was in place."""
+    found: dict[str, Code | None] = {it: None for it in data if data[it] in users.records.hints.changed_results}
     for step in setup.results:
         kind = users.records[data[step]].signature if step in data else ""
         route = (*users.route_of(number), step)
         setters = users.setters_of(route, is_container=kind.startswith(("builtins.", "collections.")))
-        found.update((step, each.code.co_name) for each in setters if each.code not in setup.entered)
+        found.update((step, each) for each in setters if each.code not in setup.entered)
     return found
 
 
