@@ -120,6 +120,7 @@ def test_a_setter_that_only_a_call_uses_does_not_make_workers_share_a_value(tmp_
     [
         (SETTER, "lab.get()\nif not lab.get(): lab.use(7)", "V = uuid.uuid4().hex"),
         (SETTER, "lab.get()\nif not lab.get(): lab.use(7)", "from tempfile import mktemp; V = mktemp(prefix='a')"),
+        (GLOBAL, "lab.get()['a'] = 1", "import secrets; V = {'a': 1, 'key': secrets.token_hex(8)}"),
         (GLOBAL, "lab.get()['a'] = 1", "import os; V = {'a': 1, 'pid': os.getpid()}"),
     ],
 )
@@ -191,3 +192,46 @@ def test_a_late_setup_that_acts_outside_the_process_is_not_repeated_as_in_releas
     (tmp_path / "lab.py").write_text(f"import os\ndone = False\ndef ping(): pass\n{setup}")
     done = script(tmp_path, LATE)
     assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+TOOLS = """
+import os
+class Tool:
+ def install(self): mimetypes.add_type('a/b', '.NAME')
+ def add(self, word): self.table = {id(word): 1}
+ def prepare(self): self.install()
+def make(): return Tool()
+ALL = [Tool()]
+V = None
+def get():
+ global V
+ if V is None:
+  WORK
+ return mimetypes.guess_type('a.NAME'), getattr(V, 'table', {id(int): 1})[id(int)], V == {'pid': os.getpid()}
+"""
+THROUGH_METHODS = {
+    "local": "tool = Tool(); tool.install(); V = tool",
+    "global": "V = Tool(); V.install()",
+    "result_used": "tool = Tool(); V = [tool.install()]",
+    "inner": "tool = Tool(); tool.prepare(); V = tool",
+    "factory": "tool = make(); tool.install(); V = tool",
+    "loop": "V = []\n  for tool in ALL: tool.install()",
+    "other_module": "tool = other.Tool(); tool.install('.NAME'); V = tool",
+    "address": "tool = Tool(); tool.add(int); V = tool",
+    "process_id": "V = {'pid': os.getpid()}",
+}
+
+
+def test_a_setup_is_repeated_for_what_its_objects_do_and_hold(tmp_path):
+    method = "def install(self, suffix): mimetypes.add_type('a/b', suffix)"
+    (tmp_path / "other.py").write_text(f"import mimetypes\nclass Tool:\n {method}")
+    modules = {name: "import other" + TOOLS.replace("WORK", work) for name, work in THROUGH_METHODS.items()}
+    done = run(tmp_path, {name: (text.replace("NAME", name), "lab.get()") for name, text in modules.items()}, "")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_a_setup_is_repeated_if_its_result_cannot_be_rebuilt(tmp_path):
+    setup = "parser = argparse.ArgumentParser(); parser.add_argument('-n', default=3); V = parser"
+    module = "import argparse\n" + GLOBAL.replace("return V", "return V.parse_args([]), V.format_help()")
+    done = run(tmp_path, {"lab": (module, "lab.get()")}, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")

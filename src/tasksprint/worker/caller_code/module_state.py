@@ -59,6 +59,7 @@ class ModuleState:
         self._unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         # The globals of each module as they were before the initializer, and later those that it has assigned.
         self._initialized: dict[int, dict[Step, Any]] = {}
+        self._is_initializing = False
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -186,11 +187,12 @@ class ModuleState:
     @contextmanager
     def initializing(self) -> Iterator[None]:
         """Postpone the warnings about differences while the initializer runs, and drop those that it has resolved."""
-        reports = self._records.postponed = []
+        self._is_initializing = True
         try:
-            yield
+            with self._records.postponing() as reports:
+                yield
         finally:
-            self._records.postponed = None
+            self._is_initializing = False
             self._set_flags(self._flags.done_by_initializer())
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
@@ -511,7 +513,9 @@ class ModuleState:
                 wanted |= {step: item for step, item in record.fields.items() if not isinstance(step, str)}
         if is_original:
             changed = wanted.keys() & self._applied[number].fields.keys()
-            fields = one_time_setups.Fields(number, value, own, changed, old is not None, self._is_sendable)
+            fields = one_time_setups.Fields(
+                number, value, own, changed, old is not None, self._is_sendable, self._is_built
+            )
             left = one_time_setups.left_to_worker(self._flags, fields)
             wanted = {step: item for step, item in wanted.items() if step not in left}
             self.rows.with_setups.update(self._own_values.users.route_of(number)[:1] if left else ())
@@ -540,7 +544,7 @@ class ModuleState:
             if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
                 initializer_stores.report(self._records.describe(number) + layout.step_text(step))
         self._set(number, own, new, order=record.fields if old is None else None)
-        if record.kind == graph.ROOT and self._records.postponed is not None:
+        if record.kind == graph.ROOT and self._is_initializing:
             self._initialized[number] = layout.fields_of(value)
 
     def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, order: Any = None) -> None:
@@ -618,6 +622,17 @@ class ModuleState:
     def _is_sendable(self, number: int) -> bool:
         self._find(number)
         return not self._obstacle(number)
+
+    def _is_built(self, number: int) -> bool:
+        """Build an object unless the worker has one, and return whether that has succeeded. If not, do not warn."""
+        unsent_count, is_built = sum(map(len, self._unsent.values())), False
+        with self._records.postponing() as reports, suppress(_Unavailable):
+            if number not in self._objects:
+                self._obtain(number)
+            is_built = sum(map(len, self._unsent.values())) == unsent_count
+        for each in reports if is_built or number in self._records.snapshot.intent.taken else ():
+            self._records.report(*each)
+        return is_built
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

@@ -10,7 +10,8 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.owners import Names
@@ -46,6 +47,7 @@ Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after 
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
 REFUSED: Route = ("$refused",)  # `Fingerprints` have this route if the import has tried to act outside its process.
 HASHING = "$hashing"  # With a module's name, the route to the lines and columns that have called `hash`.
+_Report = tuple[int, Step | None, str, str]
 
 
 class Record(NamedTuple):
@@ -135,7 +137,7 @@ class Records:
         self.changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self.is_muted = False
-        self.postponed: list[tuple[int, Step | None, str, str]] | None = None  # A list collects the reports.
+        self._postponed: list[_Report] | None = None
 
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
@@ -167,11 +169,20 @@ class Records:
 
     def report(self, number: int, step: Step | None, reason: str, remedy: str = "Set it in an initializer") -> None:
         """Warn that an object, or one of its fields, stays different."""
-        if self.postponed is not None and not self.is_muted:
-            self.postponed.append((number, step, reason, remedy))
+        if self._postponed is not None and not self.is_muted:
+            self._postponed.append((number, step, reason, remedy))
         elif not self[number].is_internal:
             path = self.describe(number) + ("" if step is None else layout.step_text(step))
             self.warn(f"{path} is not the same in the workers as in the script: {reason}. {remedy}")
+
+    @contextmanager
+    def postponing(self) -> Iterator[list[_Report]]:
+        """Collect the arguments of `report` in the block, instead of warning."""
+        outer, self._postponed = self._postponed, []
+        try:
+            yield self._postponed
+        finally:
+            self._postponed = outer
 
     def warn(self, text: str) -> None:
         if not self.is_muted:
