@@ -216,7 +216,7 @@ THROUGH_METHODS = {
     "inner": "tool = Tool(); tool.prepare(); V = tool",
     "factory": "tool = make(); tool.install(); V = tool",
     "loop": "V = []\n  for tool in ALL: tool.install()",
-    "other_module": "tool = other.Tool(); tool.install('.NAME'); V = tool",
+    "other_module": "V = other.Tool(); V.install('.NAME')",
     "address": "tool = Tool(); tool.add(int); V = tool",
     "process_id": "V = {'pid': os.getpid()}",
 }
@@ -234,4 +234,36 @@ def test_a_setup_is_repeated_if_its_result_cannot_be_rebuilt(tmp_path):
     setup = "parser = argparse.ArgumentParser(); parser.add_argument('-n', default=3); V = parser"
     module = "import argparse\n" + GLOBAL.replace("return V", "return V.parse_args([]), V.format_help()")
     done = run(tmp_path, {"lab": (module, "lab.get()")}, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+MODEL = """
+import logging, math, numpy, threading, warnings
+class Model:
+ def load(self): self.rate = 1
+class Service:
+ def __init__(self): self.m = None
+ def model(self):
+  if self.m is None:
+   WORK
+  return self.m
+service = Service()
+def get(): return service.model().rate
+def train(model): model.rate = 7
+"""
+WITHOUT_EFFECTS = {
+    "attribute": "self.m = Model(); self.m.load()",
+    "local": "model = Model(); model.load(); self.m = model",
+    "lock": "self.m = Model(); self.lock = threading.Lock()",
+    "number": "self.m = Model(); self.scale = math.sqrt(2)",
+    "array": "self.m = Model(); self.a = numpy.ones(2); self.a.sort()",
+    "logger": "self.m = Model(); self.log = logging.getLogger()",
+    "log_record": "logging.getLogger('a').info('b'); self.m = Model()",
+    "warning": "warnings.warn('a', ResourceWarning); self.m = Model()",
+}
+
+
+def test_the_result_of_a_setup_without_other_effects_arrives_however_the_script_has_changed_it(tmp_path):
+    line = "lab.train(lab.service.model())"
+    done = run(tmp_path, {name: (MODEL.replace("WORK", work), line) for name, work in WITHOUT_EFFECTS.items()}, "")
     assert (done.stdout, done.stderr) == ("[]\n", "")

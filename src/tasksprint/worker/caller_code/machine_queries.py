@@ -38,6 +38,7 @@ from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.effects import RESULT, Effect
 from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.transient import HANDLE_MODULES
 
 # A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
 # use of the module `tempfile`, or of one of these objects.
@@ -129,10 +130,11 @@ class MachineQueries:
         return issubclass(value if type(value) is type else type(value), Path) or _home(value) == Path.__module__
 
 
-def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool) -> bool:
-    """Return whether a worker repeats a call whose plain result a function has stored. This follows release 0.4.
+def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool, is_for_data: bool) -> bool:
+    """Return whether a worker repeats a call whose result a function has stored. This follows release 0.4.
 
-    Without `of_machine`, a question about a variable or a path does not count.
+    Without `of_machine`, a question about a variable or a path does not count. With `is_for_data`, the result may be
+    any object, such as a lock or a data set, so only some of the standard library's functions count.
     """
     if RESULT in call.path:
         is_of_path = _home(code.value_of(call.path[: call.path.index(RESULT)])).startswith("pathlib")
@@ -146,11 +148,11 @@ def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool) -> bool
     if holder is os.environ or _is_among(function, _NOT_REPEATED):
         return False
     kinds = {type(path[0][0]) if type(path[0]) is tuple else object for path in call.arguments}
-    is_listed = _is_among(function, (*(_QUERIES if of_machine else _CLOCKS), os.urandom)) or _home(function) in (
-        "secrets",
-        "tempfile",
-    )
-    return is_listed or (_is_library_function(function) and _gets_no_data(function, kinds))
+    home, queries = _home(function), _QUERIES if of_machine else _CLOCKS
+    is_listed = _is_among(function, (*queries, os.urandom)) or home in ("secrets", "tempfile")
+    is_standard = home.partition(".")[0] in sys.stdlib_module_names and home not in HANDLE_MODULES
+    fits = is_standard and not kinds if is_for_data else _gets_no_data(function, kinds)
+    return is_listed or (fits and _is_library_function(function))
 
 
 def _gets_no_data(function: Any, kinds: set[type]) -> bool:

@@ -21,6 +21,7 @@ from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, warn
 from tasksprint.worker.pickling import effects, layout, transient, trial_copies
 from tasksprint.worker.pickling.effects import ASSIGNS, DROPS, TESTS, Effect
 from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.worker.pickling.module_locations import is_library
 
 NEW_KEYS_MAX = 100  # If the script has set more keys of a dict, they are data, and none is taken for a flag.
 
@@ -66,9 +67,9 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
     sendable = {it: part for it, part in parts.items() if fields.is_sendable(part)}
     data = {it: part for it, part in sendable.items() if not _is_of_process(records[part].signature)}
     has_effects = setup.has_effects or sendable != parts
-    # These may have no other effects. Release 0.4 repeats them, except for a library's methods that build local data.
-    has_others = has_effects or bool(setup.imports) or setup.fills_instance or (setup.has_local_calls and not data)
-    has_others |= any(not _is_container(records[parts[it]]) for it in setup.called_results & parts.keys())
+    # Imports and unknown methods may have effects too. As in release 0.4, those that build local data do not count.
+    has_others = has_effects or bool(setup.imports) or (setup.has_local_calls and not data)
+    has_others |= any(_may_act(records[parts[it]], name, function) for it, name in setup.result_calls if it in parts)
     is_repeated_anyway = is_cache or setup.is_hashed
     if not (is_repeated_anyway or has_others or _is_local(records, setup, fields.own, parts)):
         if all(map(fields.is_built, parts.values())):
@@ -104,7 +105,7 @@ def _is_local(records: graph.Records, setup: Setup, own: dict[Step, Any], parts:
     inputs = [own[it] for it in setup.inputs - setup.results if not (callable(own.get(it, id)) or is_module(own[it]))]
     if parts and all(_is_of_process(records[it].signature) for it in parts.values()):
         return not inputs
-    return all(map(layout.is_atom, inputs)) and setup.has_query(of_machine=True)
+    return all(map(layout.is_atom, inputs)) and setup.has_query(is_for_data=bool(parts))
 
 
 def _changers(users: FieldUsers, number: int, setup: Setup, data: dict[str, int]) -> dict[str, Code | None]:
@@ -133,6 +134,13 @@ def _is_spelled_out(records: graph.Records, item: Any) -> bool:
     """Return whether the value of a field is a text in the script's code, or is on its command line."""
     arguments = (word.rpartition("=")[2] for word in sys.argv[1:])
     return type(item) is not list and (item in records.hints.strings or str(item) in arguments)
+
+
+def _may_act(result: graph.Record, method: Any, caller: Code) -> bool:
+    """Return whether a method of a result is from another module, and may do more than fill that result."""
+    home = result.signature.rpartition(".")[0]
+    only_fills = _is_container(result) or (is_library(home) and method in effects.CONTAINER_METHODS)
+    return home != caller.scope["__name__"] and not only_fills
 
 
 def _is_container(record: graph.Record) -> bool:

@@ -14,10 +14,11 @@ from itertools import accumulate
 from types import FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code.resolved_paths import Code, is_user_scope
+from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_flags import is_output
 from tasksprint.worker.pickling import bytecode, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, RESULT, Effect, Path
+from tasksprint.worker.pickling.module_locations import is_library
 
 
 class Setup:
@@ -25,41 +26,38 @@ class Setup:
 
     def __init__(self, holder: Any, function: Code, body: list[Effect]) -> None:
         self.results: set[str] = set()  # The fields that they assign or fill.
-        self.called_results: set[str] = set()  # Those of which they call an unknown method for its effect.
+        self.result_calls: set[tuple[str, Any]] = set()  # The unknown methods that they call on one for an effect.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
         self.library_calls: list[tuple[Code, Effect]] = []  # Those whose results they use.
         self.imports: set[str] = set()  # The packages that they import.
         self.has_local_calls = False  # Whether they call an unknown method of a local variable for its effect.
-        self.fills_instance = False  # Whether they call a method of their module that changes a new object.
+        self.is_hashed = function.code.co_name == "__hash__"  # A string's hash and an `id` differ in each process.
         self.has_effects = False  # Whether they do anything else.
         self.holder, self.function, self.body, self.entered = holder, function, body, {function.code}
         self._read(function, body, is_of_holder=True)
 
-    @property
-    def is_hashed(self) -> bool:
-        """Whether they use the hash of an object, which differs in each process for a string."""
-        return self.function.code.co_name == "__hash__" or any(map(bytecode.uses_hash, self.entered))
-
-    def has_query(self, *, of_machine: bool) -> bool:
+    def has_query(self, *, of_machine: bool = True, is_for_data: bool = True) -> bool:
         from tasksprint.worker.caller_code.machine_queries import is_query_on_first_use
 
         for name in self.imports.intersection(sys.stdlib_module_names):  # Calls are resolved to their functions.
             with suppress(ImportError):
                 import_module(name)
         calls = ((replace(code), call) for code, call in self.library_calls)  # The copy resolves its variables again.
-        return any(is_query_on_first_use(*each, of_machine=of_machine) for each in calls)
+        return any(is_query_on_first_use(*each, of_machine=of_machine, is_for_data=is_for_data) for each in calls)
 
     def _read(self, code: Code, body: list[Effect], *, is_of_holder: bool) -> None:
         """Without `is_of_holder`, the code belongs to a method of an object that the setup has made."""
         namespace, first = code.scope, code.code.co_varnames[: code.code.co_argcount][:1]
         instance = dict.fromkeys(first if is_of_holder and not is_module(self.holder) else (), self.holder)
-        local, is_at_home = code.local_variables - instance.keys(), namespace is self.function.scope
+        local = code.local_variables - instance.keys()
+        self.is_hashed |= bytecode.uses_hash(code.code)
         scope = vars(builtins) | namespace | dict.fromkeys(local) | instance
         for effect in body:
             action, path = effect[:2]
             owner, value = (reduce(_part, steps, scope.get(path[0])) for steps in (path[1:-1], path[1:]))
             is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
             self.inputs.update(path[: -1 if action == ASSIGNS else None])
+            self.is_hashed |= action == CALLS and value is id
             is_imported = (definition := code.definitions.get(path[0])) and definition.action == IMPORTS
             if action == CALLS and not is_own and (is_imported or (path[0] in namespace and path[0] not in local)):
                 self.library_calls.append((code, effect))
@@ -73,20 +71,18 @@ class Setup:
                 self.imports.add(path[0].partition(".")[0])
                 self.has_effects |= all(it.path[0] != path[1] or it.action in (ASSIGNS, IMPORTS) for it in body)
             elif path[0] in local:  # A new object becomes a result only by an assignment.
-                is_self = is_at_home and not is_of_holder and path[:1] == first
-                self.fills_instance |= is_self and action in (ASSIGNS, DROPS)
                 if action == DROPS and path[-1] not in CONTAINER_METHODS:
                     self.has_local_calls, (start, *steps) = True, code.without_aliases(path)
                     # A cursor, for example, belongs to a connection that was there before.
                     kinds: set[type] = set(map(type, accumulate(steps, _part, initial=scope.get(start))))
                     self.has_effects |= any(map(transient.is_handle, kinds - {ModuleType}))
-            elif action == ASSIGNS or (action == DROPS and not is_output(owner, value)):
-                is_global = is_at_home and is_module(self.holder) and (path[0] in namespace or action == ASSIGNS)
-                is_rebound = is_at_home and action == ASSIGNS and len(path) == 1
+            elif action == ASSIGNS or (action == DROPS and not is_output(owner, value) and not _logs(path, value)):
+                is_global = is_module(self.holder) and (path[0] in namespace or action == ASSIGNS)
+                is_rebound = action == ASSIGNS and len(path) == 1
                 is_field = len(path) > 1 and (path[0] in instance or (is_global and not is_module(scope.get(path[0]))))
                 names = [path[path[0] in instance]] if is_field or is_rebound else []
                 self.results.update(names)
-                self.called_results.update(names if action == DROPS and owner is None else ())
+                self.result_calls.update((it, path[-1]) for it in names if action == DROPS and owner is None)
                 depth = len(path) - isinstance(path[-1], tuple)
                 is_plain = depth < 3 if action == ASSIGNS else isinstance(owner, dict | list | set | deque | None)
                 self.has_effects |= not (is_rebound or (is_field and is_plain))
@@ -98,18 +94,24 @@ class Setup:
 
 
 def _methods(code: Code, call: Effect) -> list[Code]:
-    """Return the user's methods that a call on a variable may run. If its class is unknown, any with the name may."""
+    """Return the module's methods that a call on a variable may run. If its class is unknown, any with the name may."""
     if call.path[0] not in code.definitions and call.path[0] not in code.local_variables:
         return []
     path = code.without_aliases(call.path)
     if callee := code.callee(call._replace(path=path)):
-        return [callee] if is_user_scope(callee.scope) and type(code.value_of(path)) is not type else []
+        return [callee] if callee.scope is code.scope and type(code.value_of(path)) is not type else []
     source = code.objects_on(path)[1]
     if source is None or not (type(source) in (list, tuple, dict) or _is_defined_in(source, code.scope)):
         return []
     kinds = (each for each in list(code.scope.values()) if issubclass(type(each), type))
     found = (getattr_static(each, str(path[-1]), None) for each in kinds)
     return [Code(each.__code__, code.scope) for each in found if _is_defined_in(each, code.scope)]
+
+
+def _logs(path: Path, called: Any) -> bool:
+    """Return whether a call is like `getLogger(name).info(...)`, with the logger of any library."""
+    levels = sys.modules["logging"].getLevelNamesMapping() if "logging" in sys.modules else {}
+    return str(path[-1]).upper() in levels and (RESULT in path or is_library(str(getattr(called, "__module__", ""))))
 
 
 def _is_defined_in(function: Any, namespace: dict[str, Any]) -> bool:

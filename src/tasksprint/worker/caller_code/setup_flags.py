@@ -7,12 +7,15 @@ another library does not count. Its effect may have been copied, and repeating i
 
 If a function does nothing but register, the worker calls it at once, and is then in the script's state. For any other
 setup, the flag stays blank until a call needs it, which is right only if no other code can see that.
+
+The same rules hold for any flag that the script sets after its first call.
 """
 
 from __future__ import annotations
 
 import sys
 import time
+import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR, getattr_static
@@ -233,7 +236,7 @@ def warn(records: Records, function: Code) -> None:
 def is_output(holder: Any, called: Any) -> bool:
     """Return whether a call only prints, logs or waits."""
     is_logging = "logging" in (type(holder).__module__, getattr_static(holder, "__name__", None))
-    return is_logging or called is print or called is time.sleep
+    return is_logging or called is print or called is time.sleep or called is warnings.warn
 
 
 def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
