@@ -238,7 +238,7 @@ def test_a_setup_is_repeated_if_its_result_cannot_be_rebuilt(tmp_path):
 
 
 MODEL = """
-import logging, math, numpy, threading, warnings
+import importlib, logging, math, numpy, platform, threading, warnings
 class Model:
  def load(self): self.rate = 1
 class Service:
@@ -257,6 +257,8 @@ WITHOUT_EFFECTS = {
     "lock": "self.m = Model(); self.lock = threading.Lock()",
     "number": "self.m = Model(); self.scale = math.sqrt(2)",
     "array": "self.m = Model(); self.a = numpy.ones(2); self.a.sort()",
+    "system": "self.m = Model(); self.system = platform.system()",
+    "plugin": "self.m = Model(); self.plugin = importlib.import_module('json')",
     "logger": "self.m = Model(); self.log = logging.getLogger()",
     "log_record": "logging.getLogger('a').info('b'); self.m = Model()",
     "warning": "warnings.warn('a', ResourceWarning); self.m = Model()",

@@ -38,7 +38,6 @@ from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.effects import RESULT, Effect
 from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
-from tasksprint.worker.pickling.transient import HANDLE_MODULES
 
 # A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
 # use of the module `tempfile`, or of one of these objects.
@@ -51,6 +50,8 @@ _QUERIES = (
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
 # Release 0.4 sends the script's value if a function has stored the result of one of these on first use.
 _NOT_REPEATED = os.listdir, os.path.exists, os.path.isfile, getpass, secrets.randbelow, time.time, time.perf_counter
+# It repeats a setup that builds an object if that asks one of these modules a question without arguments.
+_ASKED_FOR_DATA = "_socket", "datetime", "pathlib", "posix", "time", "uuid"
 
 
 class MachineQueries:
@@ -150,8 +151,9 @@ def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool, is_for_
     kinds = {type(path[0][0]) if type(path[0]) is tuple else object for path in call.arguments}
     home, queries = _home(function), _QUERIES if of_machine else _CLOCKS
     is_listed = _is_among(function, (*queries, os.urandom)) or home in ("secrets", "tempfile")
-    is_standard = home.partition(".")[0] in sys.stdlib_module_names and home not in HANDLE_MODULES
-    fits = is_standard and not kinds if is_for_data else _gets_no_data(function, kinds)
+    if is_for_data and _is_among(function, (import_module, __import__)):
+        return False
+    fits = home.partition(".")[0] in _ASKED_FOR_DATA and not kinds if is_for_data else _gets_no_data(function, kinds)
     return is_listed or (fits and _is_library_function(function))
 
 
