@@ -77,6 +77,13 @@ def test_changes_and_setups_arrive_on_a_machine_that_shares_no_files(tmp_path):
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
+def test_a_change_arrives_through_a_long_chain_of_getters_with_two_branches_each(tmp_path):
+    chain = "".join(f"def get{at}(x=0):\n if x: return get{at - 1}(1)\n return get{at - 1}()\n" for at in range(1, 41))
+    module = f"{GLOBAL}def get0(x=0): return get()\n{chain}"
+    done = run(tmp_path, {"lab": (module, "lab.get40()['a'] = 7")}, WITH_IMPORT)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
 def test_data_that_is_built_with_local_calls_is_copied_as_in_release_0_4(tmp_path):
     done = run(tmp_path, {"argument": (GLOBAL, "dict.update(lab.get(), a=7)")}, WITH_FILE)
     assert (done.stdout, done.stderr) == ("[]\n", "")

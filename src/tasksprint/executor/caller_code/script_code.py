@@ -106,7 +106,7 @@ class ScriptCode:
         for code in self._called(CALLED_MAX):
             for each in (it for it in code.effects if it.action in (ASSIGNS, effects.DROPS) and it.path[1:]):
                 with suppress(Exception):  # A proxy may raise anything when it is inspected.
-                    found.update(map(id, code.returned_on(each.path[:-1])))
+                    found.update(map(id, code.returned_on(each.path[:-1], set())))
                     # A global of the script may hold such a result.
                     found.update(map(id, code.objects_on(each.path[:-1]) if code.code in self.own_codes else ()))
         return found

@@ -51,6 +51,11 @@ class Code:
                     found[each.path[0]] = each
         return found
 
+    @property
+    def key(self) -> tuple[Any, ...]:
+        """Identifies a function with its arguments. It includes the globals, since two modules may have equal code."""
+        return self.code, id(self.scope), *(id(_class_or(each)) for each in self.bound.values())
+
     def objects_on(self, path: Path) -> list[Any]:
         """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
         if path[0] not in self.local_variables:
@@ -70,17 +75,21 @@ class Code:
             path = first.arguments[0] + path[1:]
         return path
 
-    def returned_on(self, path: Path, entered: frozenset[CodeType] = frozenset()) -> Iterator[Any]:
-        """Yield the stored objects that the user's functions and properties on a path may return."""
+    def returned_on(self, path: Path, seen: set[tuple[Any, ...]]) -> Iterator[Any]:
+        """Yield the stored objects that the user's functions and properties on a path may return.
+
+        Those whose keys are in `seen` are skipped. The number of ways to reach a function can grow exponentially.
+        """
         found = self.objects_on(path := self.without_aliases(path))
         for at, step in enumerate(path[1:], 1):
             getter = self.callee(Effect(effects.CALLS, path[:at], range(0))) if step == effects.RESULT else None
             if type(found[at + 1]) is property and type(function := found[at + 1].fget) is FunctionType:
                 getter = Code(function.__code__, function.__globals__, by_parameter(function.__code__, [found[at]], ()))
-            if getter and is_user_scope(getter.scope) and getter.code not in entered:
+            if getter and is_user_scope(getter.scope) and getter.key not in seen:
+                seen.add(getter.key)
                 for each in (it.path for it in getter.effects if it.action == effects.RETURNS):
                     yield from getter.objects_on(each)[1:]
-                    yield from getter.returned_on(each, entered | {getter.code})
+                    yield from getter.returned_on(each, seen)
 
     def callee(self, call: Effect) -> Code | None:
         """Return the function that a call runs, with its arguments. For a class, that is `__init__`."""
@@ -140,8 +149,7 @@ def called_from(starts: Iterable[Code]) -> Iterator[Code]:
         inner = (each for each in code.code.co_consts if type(each) is CodeType and code.code.co_flags & CO_OPTIMIZED)
         found += (Code(it, code.scope, {name: code.value_of((name,)) for name in it.co_freevars}) for it in inner)
         for each in found:
-            # Two modules may have equal code.
-            if (key := (each.code, id(each.scope), *(id(_class_or(it)) for it in each.bound.values()))) not in seen:
+            if (key := each.key) not in seen:
                 seen.add(key)
                 waiting.append(each)
 
