@@ -50,8 +50,11 @@ _QUERIES = (
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
 # Release 0.4 sends the script's value if a function has stored the result of one of these on first use.
 _NOT_REPEATED = os.listdir, os.path.exists, os.path.isfile, getpass, secrets.randbelow, time.time, time.perf_counter
-# It repeats a setup that builds an object if that asks one of these modules a question without arguments.
-_ASKED_FOR_DATA = "_socket", "datetime", "pathlib", "posix", "time", "uuid"
+# A setup that builds an object runs again in release 0.4 if it calls a function whose full name starts like this.
+_ASKED_FOR_DATA = (
+    *("_socket.", "datetime.", "multiprocessing.", "numpy.random.", "pathlib.", "posix.", "time.", "uuid."),
+    *("_thread.get_ident", "getpass.getuser", "platform.platform", "platform.uname"),
+)
 
 
 class MachineQueries:
@@ -153,8 +156,8 @@ def is_query_on_first_use(code: Code, call: Effect, *, of_machine: bool, is_for_
     is_listed = _is_among(function, (*queries, os.urandom)) or home in ("secrets", "tempfile")
     if is_for_data and _is_among(function, (import_module, __import__)):
         return False
-    fits = home.partition(".")[0] in _ASKED_FOR_DATA and not kinds if is_for_data else _gets_no_data(function, kinds)
-    return is_listed or (fits and _is_library_function(function))
+    may_count = not is_for_data or f"{home}.{getattr(function, '__name__', '')}".startswith(_ASKED_FOR_DATA)
+    return is_listed or (may_count and _gets_no_data(function, kinds) and _is_library_function(function))
 
 
 def _gets_no_data(function: Any, kinds: set[type]) -> bool:
