@@ -36,6 +36,12 @@ CHANGING = {
     "outer_getter": (GLOBAL + "def part(): return get()['b']", "lab.part().append(7)"),
     "property": (INSTANCE, "lab.c.value['a'] = 7"),
     "property_in_method": (INSTANCE, "lab.c.put(7)"),
+    "argument": (GLOBAL + "def put(c): c['a'] = 7", "lab.put(lab.get())"),
+    "keyword": (GLOBAL + "def put(v, c): c['b'].append(v); return v", "done = lab.put(c=lab.get(), v=7)"),
+    "passed_on": (GLOBAL + "def put(c): c[:] = [7]\ndef outer(c): put(c['b'])", "lab.outer(lab.get())"),
+    "passed_global": (GLOBAL + "def put(c): c['a'] = 7", "HELD = lab.get()\ndef go(): lab.put(HELD)\ngo()"),
+    "pop": (GLOBAL, "old = lab.get().pop('a')"),
+    "augmented": (GLOBAL, "items = lab.get()['b']; items += [7]"),
 }
 REGISTERS = "mimetypes.add_type('a/b', '.zz')"
 DATA = "{'a': 1, 'b': []}"
@@ -207,6 +213,7 @@ class Tool:
  def install(self): mimetypes.add_type('a/b', '.NAME')
  def add(self, word): self.table = {id(word): 1}
  def prepare(self): self.install()
+ def info(self): self.install()
 def make(): return Tool()
 ALL = [Tool()]
 V = None
@@ -222,6 +229,8 @@ THROUGH_METHODS = {
     "result_used": "tool = Tool(); V = [tool.install()]",
     "inner": "tool = Tool(); tool.prepare(); V = tool",
     "factory": "tool = make(); tool.install(); V = tool",
+    "named_like_a_level": "Tool().info(); V = []",
+    "factory_and_level": "make().info(); V = []",
     "loop": "V = []\n  for tool in ALL: tool.install()",
     "other_module": "V = other.Tool(); V.install('.NAME')",
     "address": "tool = Tool(); tool.add(int); V = tool",
@@ -256,7 +265,8 @@ class Service:
   return self.m
 service = Service()
 def get(): return service.model().rate
-def train(model): model.rate = 7
+def logger(): return logging.getLogger('a')
+def train(*models): models[0].rate = 7
 """
 WITHOUT_EFFECTS = {
     "attribute": "self.m = Model(); self.m.load()",
@@ -268,6 +278,7 @@ WITHOUT_EFFECTS = {
     "plugin": "self.m = Model(); self.plugin = importlib.import_module('json')",
     "logger": "self.m = Model(); self.log = logging.getLogger()",
     "log_record": "logging.getLogger('a').info('b'); self.m = Model()",
+    "own_logger": "logger().info('b'); self.m = Model()",
     "warning": "warnings.warn('a', ResourceWarning); self.m = Model()",
 }
 
@@ -275,4 +286,68 @@ WITHOUT_EFFECTS = {
 def test_the_result_of_a_setup_without_other_effects_arrives_however_the_script_has_changed_it(tmp_path):
     line = "lab.train(lab.service.model())"
     done = run(tmp_path, {name: (MODEL.replace("WORK", work), line) for name, work in WITHOUT_EFFECTS.items()}, "")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+LEARNER = """
+class Model:
+ def __init__(self): self.rate, self.calls, self.seen, self.table = 1, 0, {}, None
+ def fit(self, rows): self.rate = sum(rows); return 0.5
+ def reset(self): self.rate = 0; return self
+ def scale(self, factor): self.rate *= factor; return self.rate
+ def store(self, key): total = len(self.seen); self.seen[key] = 1; return total
+ def tune(self, rows): return self.fit(rows)
+ def predict(self, x): return self.rate * x
+ def count(self): self.calls += 1
+ def counted(self, x): self.count(); return x
+ def cached(self, x):
+  if x not in self.seen: self.seen[x] = x
+  return self.seen[x]
+ def lazy(self):
+  if self.table is None: self.table = [1]
+  return self.table
+ def logged(self, x): logging.getLogger('a').debug('%s', x); return x
+def train(model): model.rate = 7; return 0.5
+def show(model): print(end='' * model.rate)
+def copy_of(model): model = Model(); model.rate = 7
+def get(): return model().rate + model().seen.get(1, 0)
+import logging
+""" + GLOBAL.replace("get", "model")
+
+
+def learners(lines):
+    return {str(at): (LEARNER, f"found = {line}") for at, line in enumerate(lines)}
+
+
+def test_a_change_by_a_function_whose_result_is_used_arrives(tmp_path):
+    methods = [f"lab.model().{each}" for each in ("fit([2, 3])", "reset()", "scale(3)", "store(1)", "tune(rows=[4])")]
+    done = run(tmp_path, learners([*methods, "lab.train(lab.model())"]), "import copy; V = copy.copy(Model())")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_reading_a_result_causes_no_warning_even_if_that_fills_a_cache_or_counts(tmp_path):
+    methods = [f"lab.model().{each}" for each in ("predict(2)", "counted(2)", "cached(2)", "lazy()", "logged(2)")]
+    others = "0; lab.show(lab.model())", "0; lab.copy_of(lab.model())", "0; rate = lab.model().rate; rate += 1"
+    done = run(tmp_path, learners([*methods, *others]), f"{REGISTERS}; V = Model()")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_following_a_result_ends_in_a_function_that_calls_itself_with_ever_new_parts(tmp_path):
+    walk = (
+        "class Node:\n def __init__(self, rest): self.rest = rest\ndef walk(node, v): return v or walk(node.rest, v)\n"
+    )
+    setup = "V = None; import copy\n  for _ in range(300): V = Node(V)"
+    module = (
+        walk + GLOBAL.replace(": SETUP", ":\n  SETUP").replace("def get", "def head") + "def get(): return bool(head())"
+    )
+    done = run(tmp_path, {"lab": (module, "found = lab.walk(lab.head(), 1)")}, setup)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.parametrize(
+    "question", ["multiprocessing.current_process().pid", "multiprocessing.current_process().name"]
+)
+def test_data_with_an_answer_about_the_process_is_built_again_as_in_release_0_4(tmp_path, question):
+    module = f"import multiprocessing\n{GLOBAL}".replace("return V", f"return V == [{question}]")
+    done = run(tmp_path, {"lab": (module, "lab.get()")}, f"V = [{question}]")
     assert (done.stdout, done.stderr) == ("[]\n", "")

@@ -20,6 +20,7 @@ from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
+from tasksprint.worker.caller_code.possible_changes import command_line_values
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
@@ -117,6 +118,8 @@ class ModuleSnapshots:
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
         opaque = ((it, self._objects.nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE)
+        nodes = self._objects.nodes
+        parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         hints = Hints(
             uses,
             script.strings_among(steps | graph.DYNAMIC_ACCESS | texts),
@@ -124,12 +127,12 @@ class ModuleSnapshots:
             copied,
             settings={*settings.changed()},
             reached={route_to(Code(*each)) for each in script.called if each[0] not in script.own_codes},
-            changed_results={self._objects.numbers.get(each, -1) for each in script.changed_results()},
+            changed_results={parts[each] for each in script.changed_among(parts.keys())},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
-            values = script.strings_among({*written.values()}).union(word.rpartition("=")[2] for word in sys.argv[1:])
+            values = script.strings_among({*written.values()}) | command_line_values()
             hints = hints._replace(variables=frozenset(name for name in written if written[name] in values))
         elif any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence

@@ -17,7 +17,7 @@ from itertools import islice
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code import lazy_fields, library_stores
+from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -100,16 +100,8 @@ class ScriptCode:
                     found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
         return found
 
-    def changed_results(self) -> set[int]:
-        """Return the `id` of each object that the running code may change through a getter, as in `get()[key] = 1`."""
-        found = set[int]()
-        for code in self._called(CALLED_MAX):
-            for each in (it for it in code.effects if it.action in (ASSIGNS, effects.DROPS) and it.path[1:]):
-                with suppress(Exception):  # A proxy may raise anything when it is inspected.
-                    found.update(map(id, code.returned_on(each.path[:-1], set())))
-                    # A global of the script may hold such a result.
-                    found.update(map(id, code.objects_on(each.path[:-1]) if code.code in self.own_codes else ()))
-        return found
+    def changed_among(self, ids: Set[int]) -> set[int]:
+        return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
 
     def _called(self, count: int) -> Iterator[Code]:
         running = [Code(code, scope) for code, (scope, has_run) in self.own_codes.items() if has_run]

@@ -101,7 +101,7 @@ class Hints(NamedTuple):
     """Further evidence from the script. It follows the snapshot as a plain tuple, which release 0.4 does not read."""
 
     uses: tuple[Names, ...] = ()  # The fields of `Uses`.
-    strings: frozenset[str] = frozenset()  # The strings and keywords in its code.
+    strings: frozenset[str] = frozenset()  # The names of fields, and their values, that are strings in its code.
     computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
     copied: frozenset[str] = frozenset()  # The globals of modules that calls get through `from module import name`.
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.

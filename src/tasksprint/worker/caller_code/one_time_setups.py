@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
+from tasksprint.worker.caller_code.possible_changes import command_line_values
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_effects import Setup, is_module
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, warn
@@ -132,8 +133,7 @@ def _depends_on_script(users: FieldUsers, number: int, setup: Setup) -> bool:
 
 def _is_spelled_out(records: graph.Records, item: Any) -> bool:
     """Return whether the value of a field is a text in the script's code, or is on its command line."""
-    arguments = (word.rpartition("=")[2] for word in sys.argv[1:])
-    return type(item) is not list and (item in records.hints.strings or str(item) in arguments)
+    return type(item) is not list and (item in records.hints.strings or str(item) in command_line_values())
 
 
 def _may_act(result: graph.Record, method: Any, caller: Code) -> bool:

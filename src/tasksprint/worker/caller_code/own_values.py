@@ -24,7 +24,6 @@ worker's own unless some code may assign it.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
@@ -33,7 +32,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
-from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
+from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges, command_line_values
 from tasksprint.worker.caller_code.related_values import (
     KEY,
     RANDOM,
@@ -275,7 +274,7 @@ class OwnValues:
             return False
         if not (may_be_changed or self._changes.is_within_reach(field)):
             return True
-        if is_named or str(other) in (word.rpartition("=")[2] for word in sys.argv[1:]):
+        if is_named or str(other) in command_line_values():
             return False
         # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
         length, other_length = (len(repr(it) if is_local else os.path.basename(repr(it))) for it in (own, other))

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import sys
+import time
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from inspect import CO_OPTIMIZED, getattr_static, signature
+from itertools import takewhile
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import Effect, Path
 from tasksprint.worker.pickling.layout import MISSING, global_at
-from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 _T = TypeVar("_T")
 
@@ -75,32 +78,28 @@ class Code:
             path = first.arguments[0] + path[1:]
         return path
 
-    def returned_on(self, path: Path, seen: set[tuple[Any, ...]]) -> Iterator[Any]:
-        """Yield the stored objects that the user's functions and properties on a path may return.
+    def through_getters(self, path: Path, seen: set[tuple[Any, ...]] | None = None) -> Iterator[tuple[Code, Path]]:
+        """Yield what a path becomes if each of the user's functions or properties on it is replaced by its result.
 
         Those whose keys are in `seen` are skipped. The number of ways to reach a function can grow exponentially.
         """
-        found = self.objects_on(path := self.without_aliases(path))
+        found, seen = self.objects_on(path := self.without_aliases(path)), seen or set()
         for at, step in enumerate(path[1:], 1):
             getter = self.callee(Effect(effects.CALLS, path[:at], range(0))) if step == effects.RESULT else None
             if type(found[at + 1]) is property and type(function := found[at + 1].fget) is FunctionType:
                 getter = Code(function.__code__, function.__globals__, by_parameter(function.__code__, [found[at]], ()))
             if getter and is_user_scope(getter.scope) and getter.key not in seen:
                 seen.add(getter.key)
-                for each in (it.path for it in getter.effects if it.action == effects.RETURNS):
-                    yield from getter.objects_on(each)[1:]
-                    yield from getter.returned_on(each, seen)
+                for each in (it.path + path[at + 1 :] for it in getter.effects if it.action == effects.RETURNS):
+                    yield getter, each
+                    yield from getter.through_getters(each, seen)
 
     def callee(self, call: Effect) -> Code | None:
-        """Return the function that a call runs, with its arguments. For a class, that is `__init__`."""
-        *_, holder, called = self.objects_on(call.path)
-        if issubclass(type(called), type):
-            holder, called = Instance(called), getattr_static(called, "__init__")
-        function = called.__func__ if type(called) in (classmethod, staticmethod) else called
-        if type(function) is not FunctionType:
+        """Return the function that a call runs, with its arguments."""
+        function, receivers = target(*self.objects_on(call.path)[-2:])
+        if function is None:
             return None
-        has_self = type(called) is classmethod or (function is called and is_instance(holder))
-        given, code = [holder] * has_self + list(map(self.value_of, call.arguments)), function.__code__
+        given, code = receivers + list(map(self.value_of, call.arguments)), function.__code__
         defaults = zip(code.co_varnames[: code.co_argcount][::-1], (function.__defaults__ or ())[::-1], strict=False)
         return Code(code, function.__globals__, dict(defaults) | by_parameter(code, given, call.keywords))
 
@@ -109,6 +108,29 @@ class Instance(NamedTuple):
     """The result of calling a class."""
 
     kind: type
+
+
+def target(holder: Any, called: Any) -> tuple[FunctionType | None, list[Any]]:
+    """Return the function that runs if an attribute is called, and its `self` if it has one. A class has `__init__`."""
+    if issubclass(type(called), type):
+        holder, called = Instance(called), getattr_static(called, "__init__")
+    function = called.__func__ if type(called) in (classmethod, staticmethod) else called
+    has_self = type(called) is classmethod or (function is called and is_instance(holder))
+    return function if type(function) is FunctionType else None, [holder] * has_self
+
+
+def is_output(code: Code, call: Path) -> bool:
+    """Return whether a call only prints, waits or logs, with the logger of any library."""
+    *_, holder, called = code.objects_on(call)
+    is_logging = "logging" in (type(holder).__module__, getattr_static(holder, "__name__", None))
+    if is_logging or call == ("print",) or called is time.sleep or called is warnings.warn:
+        return True
+    if "logging" not in sys.modules or str(call[-1]).upper() not in sys.modules["logging"].getLevelNamesMapping():
+        return False
+    # The name of a level counts only if a library has chosen it, so the first function on the path must be a library's.
+    ways = (code, call), (code, code.without_aliases(call)), *code.through_getters(call)
+    firsts = (each.value_of(tuple(takewhile(lambda step: step != effects.RESULT, path))) for each, path in ways)
+    return any(callable(it) and is_library(str(getattr(it, "__module__", ""))) for it in firsts)
 
 
 def objects_on(path: Path, scope: dict[str, Any]) -> list[Any]:

@@ -14,11 +14,9 @@ from itertools import accumulate
 from types import FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code.resolved_paths import Code
-from tasksprint.worker.caller_code.setup_flags import is_output
+from tasksprint.worker.caller_code.resolved_paths import Code, is_output
 from tasksprint.worker.pickling import bytecode, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, RESULT, Effect, Path
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, Effect
 
 
 class Setup:
@@ -76,7 +74,7 @@ class Setup:
                     # A cursor, for example, belongs to a connection that was there before.
                     kinds: set[type] = set(map(type, accumulate(steps, _part, initial=scope.get(start))))
                     self.has_effects |= any(map(transient.is_handle, kinds - {ModuleType}))
-            elif action == ASSIGNS or (action == DROPS and not is_output(owner, value) and not _logs(path, value)):
+            elif action == ASSIGNS or (action == DROPS and not is_output(replace(code, bound=instance), path)):
                 is_global = is_module(self.holder) and (path[0] in namespace or action == ASSIGNS)
                 is_rebound = action == ASSIGNS and len(path) == 1
                 is_field = len(path) > 1 and (path[0] in instance or (is_global and not is_module(scope.get(path[0]))))
@@ -106,12 +104,6 @@ def _methods(code: Code, call: Effect) -> list[Code]:
     kinds = (each for each in list(code.scope.values()) if issubclass(type(each), type))
     found = (getattr_static(each, str(path[-1]), None) for each in kinds)
     return [Code(each.__code__, code.scope) for each in found if _is_defined_in(each, code.scope)]
-
-
-def _logs(path: Path, called: Any) -> bool:
-    """Return whether a call is like `getLogger(name).info(...)`, with the logger of any library."""
-    levels = sys.modules["logging"].getLevelNamesMapping() if "logging" in sys.modules else {}
-    return str(path[-1]).upper() in levels and (RESULT in path or is_library(str(getattr(called, "__module__", ""))))
 
 
 def _is_defined_in(function: Any, namespace: dict[str, Any]) -> bool:

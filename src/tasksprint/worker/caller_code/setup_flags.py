@@ -14,18 +14,23 @@ The same rules hold for any flag that the script sets after its first call.
 from __future__ import annotations
 
 import sys
-import time
-import warnings
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR, getattr_static
+from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.object_graph import Records
-from tasksprint.worker.caller_code.resolved_paths import Code, Instance, is_user_scope, needs_no_argument, objects_on
+from tasksprint.worker.caller_code.resolved_paths import (
+    Code,
+    Instance,
+    is_output,
+    is_user_scope,
+    needs_no_argument,
+    objects_on,
+)
 from tasksprint.worker.pickling import effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
@@ -167,17 +172,13 @@ class SetupFlags:
         has_setter = bool(setters.difference(*(each.entered for each in blocks)))
         if has_setter and not any(users.is_reached(each.function) for each in blocks):
             return []
-        # The script has entries of its own in a registry that is among the roots.
-        if (
-            has_setter
-            or len(lacking) < len(blocks)
-            or any(
-                each.changes.keys() & {_DATA, _OTHER}
-                or users.records.roots.keys() & each.changes.get(_REGISTRY, ())
-                or users.may_have_input(each.function, each.effects, has_self=issubclass(type(flag.holder), type))
-                for each in blocks
-            )
-        ):
+        is_mixed = any(
+            each.changes.keys() & {_DATA, _OTHER}
+            or users.records.roots.keys() & each.changes.get(_REGISTRY, ())  # The script has entries of its own there.
+            or users.may_have_input(each.function, each.effects, has_self=issubclass(type(flag.holder), type))
+            for each in blocks
+        )
+        if has_setter or is_mixed or len(lacking) < len(blocks):
             warn(users.records, lacking[0].function)
             return []
         return blocks
@@ -233,12 +234,6 @@ def warn(records: Records, function: Code) -> None:
     )
 
 
-def is_output(holder: Any, called: Any) -> bool:
-    """Return whether a call only prints, logs or waits."""
-    is_logging = "logging" in (type(holder).__module__, getattr_static(holder, "__name__", None))
-    return is_logging or called is print or called is time.sleep or called is warnings.warn
-
-
 def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
     """Yield some effects, with those of the user's functions in place of their calls."""
     for each in block:
@@ -265,7 +260,7 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> tuple[int, Any]:
         return _NOTHING if is_new or (is_local and not path[1:]) else _OTHER, None
     if is_new and path[-1] in effects.CONTAINER_METHODS:
         return _NOTHING, None
-    if path == ("print",) or is_output(*found[-2:]):
+    if is_output(code, path):
         return _OUTPUT, None
     for each in (*found, *code.objects_on(source)):  # The latter is for a cursor.
         if set(transient.database_files(each)) == {""}:

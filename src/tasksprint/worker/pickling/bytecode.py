@@ -117,6 +117,13 @@ def stored_repeatedly(codes: Iterable[CodeType]) -> set[str]:
     return {name for name, count in counts.items() if count > 1}
 
 
+@lru_cache(_CACHED)
+def augmented_lines(code: CodeType) -> frozenset[int | None]:
+    """Return the lines that have an assignment such as `a += b`."""
+    steps = (it for it in steps_of(code) if it.opname == "BINARY_OP" and it.argrepr.endswith("="))
+    return frozenset(it.positions.lineno for it in steps if it.positions)
+
+
 def has_loop(code: CodeType) -> bool:
     return any("JUMP_BACKWARD" in step.opname for step in dis.get_instructions(code))
 

@@ -1,0 +1,110 @@
+"""Finds the objects that the script may change after a getter has returned them, as in `train(get_model())`.
+
+A worker that repeats a one-time setup would lack such a change (see `worker.caller_code.one_time_setups`). What the
+setup itself does to its result does not go through the getter, so it is not found.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Container, Iterable, Iterator, MutableMapping, Set
+from contextlib import suppress
+from functools import partial
+from types import CodeType
+from typing import Any
+
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_output, is_user_scope, target
+from tasksprint.worker.pickling import bytecode, effects
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, TESTS, Effect, Path
+
+ENTERED_MAX = 200  # The number of functions into which such objects are followed.
+
+
+def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]) -> set[int]:
+    """Return those of the `id`s in `among` whose objects, or parts of them, the `called` code may change."""
+    found, changes = set[int](), _Changes()
+
+    def ids_on(code: Code, path: Path) -> Set[int]:
+        ways = [(code, path)] * (code.code in own_codes)  # A global of the script may hold a getter's result.
+        return among & {id(it) for each, way in (*ways, *code.through_getters(path)) for it in each.objects_on(way)[1:]}
+
+    for code in called if among else ():
+        for effect in code.effects:
+            with suppress(Exception):  # A proxy may raise anything when it is inspected.
+                is_dropped = effect.action == DROPS
+                found |= ids_on(code, effect.path[:-1]) if is_dropped and effect.path[1:] else set()
+                for path in changes.made_by(code, effect, partial(ids_on, code), counts_all=is_dropped):
+                    found |= ids_on(code, path)
+    return found
+
+
+class _Changes:
+    """Follows objects into the user's functions.
+
+    Without `counts_all`, the outermost call is made for its result, so its bookkeeping is not taken for a change.
+    """
+
+    def __init__(self) -> None:
+        self._entered: dict[tuple[Any, ...], set[str]] = {}  # The parameters that each function changes.
+
+    def made_by(
+        self, code: Code, effect: Effect, matters: Callable[[Path], object], *, counts_all: bool
+    ) -> Iterator[Path]:
+        """Yield the paths of the objects that an effect changes."""
+        action, path = effect[:2]
+        if action == ASSIGNS and path[1:]:
+            yield path[:-1]
+        elif action == ASSIGNS and _is_augmented(code, effect):
+            kind = type(_ends(code, path)[1])
+            yield from [path] if hasattr(kind, "__iadd__") or hasattr(kind, "__ior__") else ()
+        if action not in (CALLS, DROPS) or not any(matters(it) for it in (path[:-1], *effect.arguments) if it):
+            return
+        holder, called = _ends(code, path)
+        function, receivers = target(holder, called)
+        if function and is_user_scope(function.__globals__):
+            paths = [*(path[:-1] if each is holder else ("",) for each in receivers), *effect.arguments]
+            values = [*receivers, *(_ends(code, each)[1] for each in effect.arguments)]
+            given, bound = (by_parameter(function.__code__, each, effect.keywords) for each in (paths, values))
+            changed = self._parameters(Code(function.__code__, function.__globals__, bound), counts_all=counts_all)
+            yield from (each for name, each in given.items() if name in changed)
+        elif path[1:]:
+            is_for_effect = action == DROPS and (counts_all or effect.arguments) and not is_output(code, path)
+            is_like_pop = issubclass(type(holder), dict | list | set | deque) and path[-1] in vars(MutableMapping)
+            yield from [path[:-1]] if is_for_effect or is_like_pop else ()
+
+    def _parameters(self, function: Code, *, counts_all: bool) -> set[str]:
+        if (key := (*function.key, counts_all)) in self._entered or len(self._entered) >= ENTERED_MAX:
+            return self._entered.get(key, set())
+        found = self._entered[key] = set()
+
+        def parameter_of(path: Path) -> Any:
+            return start if (start := function.without_aliases(path)[0]) in function.bound else None
+
+        for each in function.effects:
+            names = filter(None, map(parameter_of, self.made_by(function, each, parameter_of, counts_all=counts_all)))
+            found.update(name for name in names if counts_all or not _is_bookkeeping(function, each, name))
+        return found
+
+
+def _is_bookkeeping(function: Code, change: Effect, parameter: str) -> bool:
+    """Return whether a change of a parameter's object fills a cache, counts calls, or is a setup on first use."""
+    found, tests = function.effects, [each for each in function.effects if each.action == TESTS]
+    if change.path[-1] == effects.COMPUTED_KEY:
+        container, lines = change.path[:-1], {each.lines.start for each in tests}
+        searches = (it.path for it in found if it.action in (CALLS, RETURNS) or it.lines.start in lines)
+        is_cache = any(container in (each, each[:-1]) for each in searches)
+        return is_cache and not _is_augmented(function, change)
+    if effects.parameters_behind(function.code, change.inputs - {parameter}) - {parameter}:
+        return False
+    assigned = {each.path for each in found if each.action == ASSIGNS and each.path[1:]}
+    return _is_augmented(function, change) or any(each.path in assigned for each in tests)
+
+
+def _is_augmented(code: Code, effect: Effect) -> bool:
+    return effect.path[0] in effect.inputs and effect.lines.start in bytecode.augmented_lines(code.code)
+
+
+def _ends(code: Code, path: Path) -> list[Any]:
+    """Return the last two objects on a path. Unknown ones are None."""
+    found = [each.objects_on(way)[-2:] for each, way in ((code, path), *code.through_getters(path))]
+    return max(found, key=lambda it: (type(it[1]) not in (type(None), property), it[0] is not None))
