@@ -101,7 +101,7 @@ def look_after_setup(folder, module, line, options=""):
 @pytest.mark.parametrize("kind", SEEING_THE_FLAG)
 def test_a_flag_is_copied_if_a_call_could_tell_that_the_setup_runs_later(tmp_path, kind):
     module, line = SEEING_THE_FLAG[kind]
-    done = look_after_setup(tmp_path, module.replace(" = True\n", " = True\n return 1\n"), line)
+    done = look_after_setup(tmp_path, module.replace(" = True\n", " = True\n return link\n"), line)
     assert (done.stdout, done.stderr.count("has run the one-time setup in lab.setup")) == ("True\n", 1)
 
 
@@ -118,6 +118,28 @@ def test_a_function_that_only_registers_runs_before_an_initializer_that_uses_its
     line = "def look(): lab.setup(); return mimetypes.guess_type('a.c')[0]"
     done = look_after_setup(tmp_path, OF_KEY, line, "initializer=lambda: lab.mimetypes.add_type('d/e', '.c')")
     assert (done.stdout, done.stderr) == ("d/e\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("start", ["", "lab.ROWS; "])
+def test_a_setup_does_not_replace_the_initializers_entry(tmp_path, start):
+    module = f"{OF_KEY} return mimetypes.guess_type('a.c')[0]"
+    line = f"look = lab.setup\ndef prepare(): {start}mimetypes.add_type('d/e', '.c')"
+    done = look_after_setup(tmp_path, module, line, "initializer=prepare")
+    assert (done.stdout, done.stderr.count("has run the one-time setup in lab.setup")) == ("d/e\n", 1)
+
+
+def test_a_setup_runs_after_an_initializer_that_registers_something_else(tmp_path):
+    module = f"{OF_KEY} return mimetypes.guess_type('a.c')[0]"
+    line = "look = lab.setup\ndef prepare(): mimetypes.add_type('d/e', '.f')"
+    done = look_after_setup(tmp_path, module, line, "initializer=prepare")
+    assert (done.stdout, done.stderr) == ("a/b\n", "")
+
+
+def test_a_function_that_only_registers_says_that_it_has_run_before(tmp_path):
+    module = OF_KEY.replace("= True", "= True; return 'now'") + " return 'before'"
+    done = look_after_setup(tmp_path, module, "def look(): return lab.setup(), mimetypes.guess_type('a.c')[0]")
+    assert (done.stdout, done.stderr) == ("('before', 'a/b')\n", "")
 
 
 def test_a_module_that_only_a_call_imports_sees_the_flag_of_a_function_that_only_registers(tmp_path):

@@ -318,6 +318,7 @@ class Worker:
         initializer, arguments = self.load(blob)
         with seeding.users_seeds, self._script.initializer_stores.recording(initializer):
             initializer(*arguments)
+        self._imported.after_initializer(initializer)
 
     def _initialize(self, call: Callable[[], None]) -> None:
         try:

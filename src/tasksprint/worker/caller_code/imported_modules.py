@@ -137,6 +137,9 @@ class ImportedModules:
             yield
         self._of_initializer = settings.changed().keys() - before
 
+    def after_initializer(self, initializer: object) -> None:
+        self._state.after_initializer(initializer)
+
     @contextmanager
     def importing_script(self) -> Iterator[None]:
         """Undo what the script does to modules in the block. Their state includes its effects and its later changes."""

@@ -193,13 +193,16 @@ class ModuleState:
                 yield
         finally:
             self._is_initializing = False
-            self._set_flags(self._flags.done_by_initializer())
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
             for number, step, *texts in reports:
                 if not self._is_replaced(number, step):
                     self._records.report(number, step, *texts)
+
+    def after_initializer(self, initializer: object) -> None:
+        with self._reporting_failure("its modules"):
+            self._set_flags(self._flags.after_initializer(initializer))
 
     def _is_replaced(self, number: int, step: Step | None) -> bool:
         """Return whether something has assigned a field that the comparison left alone, or an object on its path."""
@@ -624,15 +627,24 @@ class ModuleState:
         return not self._obstacle(number)
 
     def _is_built(self, number: int) -> bool:
-        """Build an object unless the worker has one, and return whether that has succeeded. If not, do not warn."""
+        """Build an object unless the worker has one, and return whether that has succeeded. A failure is silent."""
         unsent_count, is_built = sum(map(len, self._unsent.values())), False
         with self._records.postponing() as reports, suppress(_Unavailable):
             if number not in self._objects:
                 self._obtain(number)
             is_built = sum(map(len, self._unsent.values())) == unsent_count
-        for each in reports if is_built or number in self._records.snapshot.intent.taken else ():
-            self._records.report(*each)
+        for each in reports:
+            if is_built or not self._is_only_in(number, each[0]):
+                self._records.report(*each)
         return is_built
+
+    def _is_only_in(self, whole: int, part: int) -> bool:
+        """Return whether an object lies in another, and no global of the script holds it or something around it."""
+        while part >= 0 and part not in self._records.snapshot.intent.taken:
+            if part == whole:
+                return True
+            part = self._records[part].parent
+        return False
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
@@ -49,12 +49,12 @@ class _Block(NamedTuple):
     entered: set[CodeType]  # The function, and those of the user's that the block calls.
 
     def as_callable(self) -> Callable[[], object] | None:
-        """Return the function if it only registers something, and needs no arguments."""
+        """Return the function if it only registers something, needs no arguments, and returns at most a constant."""
         function, lines = self.function, {line for each in self.effects for line in each.lines}
         outside = (it for it in function.effects if it.lines.start not in lines and it.action not in (READS, IMPORTS))
         variables = {(each,) for each in function.local_variables}
         does_more = any(it.action != RETURNS and (it.action != ASSIGNS or it.path not in variables) for it in outside)
-        does_more |= effects.returns_value(function.effects)
+        does_more |= any(it.action == RETURNS and type(it.path[0]) is not tuple for it in function.effects)
         *_, holder, found = objects_on(owners.route_to(function)[1:], function.scope)
         found = found.__get__(None, holder) if type(found) in (classmethod, staticmethod) else found
         is_same = type(found) in (FunctionType, MethodType) and getattr(found, "__code__", None) == function.code
@@ -62,6 +62,11 @@ class _Block(NamedTuple):
             return None
         is_plain = not function.code.co_flags & (CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR)
         return found if is_plain and needs_no_argument(found) else None
+
+    def may_overrule(self, other: Code) -> bool:
+        """Return whether the block may replace an entry that other code has made in a registry."""
+        entries = _entries(_steps(other, other.effects, {self.function.code}))
+        return bool(entries and entries & _entries(_steps(self.function, self.effects, set())))
 
 
 class Flag(NamedTuple):
@@ -127,6 +132,7 @@ class SetupFlags:
         self._blank: list[Flag] = []  # A later module may read one.
         self._modules = set[str]()  # Those for which they have been checked again.
         self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
+        self._initializer: Code | None = None  # This is set when it has run.
 
     def stays_blank(self, flag: Flag) -> bool:
         """Decide whether this worker keeps its blank flag, and so runs the setup."""
@@ -158,9 +164,12 @@ class SetupFlags:
             layout.set_field(flag.holder, flag.step, flag.blank)
         return needed
 
-    def done_by_initializer(self) -> list[Flag]:
-        """Return the flags that are still blank, although the database of their setup has been filled."""
-        return [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
+    def after_initializer(self, initializer: object) -> list[Flag]:
+        """Return the blank flags whose setups must not run, because the initializer has done or overruled them."""
+        if type(initializer) is FunctionType:
+            self._initializer = Code(initializer.__code__, initializer.__globals__)
+        done = [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
+        return done + [it for it in self._blank if it.is_blank and not self._repeatable(it)]
 
     def _repeatable(self, flag: Flag) -> list[_Block]:
         """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""
@@ -175,6 +184,7 @@ class SetupFlags:
         is_mixed = any(
             each.changes.keys() & {_DATA, _OTHER}
             or users.records.roots.keys() & each.changes.get(_REGISTRY, ())  # The script has entries of its own there.
+            or (self._initializer and each.may_overrule(self._initializer))
             or users.may_have_input(each.function, each.effects, has_self=issubclass(type(flag.holder), type))
             for each in blocks
         )
@@ -245,6 +255,12 @@ def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[
             yield from _steps(callee, callee.effects, entered)
 
 
+def _entries(steps: Iterable[tuple[Code, Effect]]) -> set[Any]:
+    """Return each function of a registry that some steps call, paired with each of its arguments."""
+    calls = (call for code, call in steps if call.action == DROPS and _registry_of(code, call))
+    return {(call.path[-1], effects.name_of(each[-1])) for call in calls for each in call.arguments}
+
+
 def _changed_by(code: Code, effect: Effect, flag: Flag) -> tuple[int, Any]:
     """Return the kind of change that an effect makes, and the database or the registry's module that it concerns."""
     action, path = effect[:2]
@@ -253,7 +269,7 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> tuple[int, Any]:
     if flag.is_on(code, path):
         is_constant = bool(effect.arguments) and type(effect.arguments[0][0]) is tuple
         return _FLAG if is_constant or type(flag.blank) is set else _DATA, None
-    is_local, first = path[0] in code.local_variables, code.definitions.get(path[0])
+    is_local = path[0] in code.local_variables
     found, source = code.objects_on(path), code.without_aliases(path) if is_local else path
     is_new = is_local and (type(found[1]) is Instance or code.without_aliases(path[:1]) == ("",))
     if action == ASSIGNS:
@@ -265,11 +281,17 @@ def _changed_by(code: Code, effect: Effect, flag: Flag) -> tuple[int, Any]:
     for each in (*found, *code.objects_on(source)):  # The latter is for a cursor.
         if set(transient.database_files(each)) == {""}:
             return _DATABASE, each
-    module = first.path[0] if is_local and first and first.action == IMPORTS else _module_of(found[1])
+    return (_REGISTRY, top) if (top := _registry_of(code, effect)) else (_OTHER, None)
+
+
+def _registry_of(code: Code, call: Effect) -> str:
+    """Return the module of a call's function if that has one of the registries, or ""."""
+    start, first = code.value_of(call.path[:1]), code.definitions.get(call.path[0])
+    if call.path[0] in code.local_variables and first and first.action == IMPORTS:
+        module = first.path[0]
+    elif type(start) in (FunctionType, BuiltinFunctionType):
+        module = str(start.__module__)
+    else:
+        module = start.__name__ if type(start) is ModuleType else ""
     top = module.partition(".")[0].lstrip("_")
-    return _REGISTRY if top in REGISTRIES - {"builtins"} and effects.RESULT not in path else _OTHER, top
-
-
-def _module_of(value: Any) -> str:
-    is_function = type(value) in (FunctionType, BuiltinFunctionType)
-    return str(value.__module__) if is_function else value.__name__ if type(value) is ModuleType else ""
+    return top if top in REGISTRIES - {"builtins"} and effects.RESULT not in call.path else ""
