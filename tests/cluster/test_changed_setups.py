@@ -296,6 +296,7 @@ class Model:
  def reset(self): self.rate = 0; return self
  def scale(self, factor): self.rate *= factor; return self.rate
  def store(self, key): total = len(self.seen); self.seen[key] = 1; return total
+ def mix(self): operator.setitem(self.seen, 1, 2)
  def tune(self, rows): return self.fit(rows)
  def predict(self, x): return self.rate * x
  def count(self): self.calls += 1
@@ -311,7 +312,7 @@ def train(model): model.rate = 7; return 0.5
 def show(model): print(end='' * model.rate)
 def copy_of(model): model = Model(); model.rate = 7
 def get(): return model().rate + model().seen.get(1, 0)
-import logging
+import logging, operator
 """ + GLOBAL.replace("get", "model")
 
 
@@ -321,13 +322,15 @@ def learners(lines):
 
 def test_a_change_by_a_function_whose_result_is_used_arrives(tmp_path):
     methods = [f"lab.model().{each}" for each in ("fit([2, 3])", "reset()", "scale(3)", "store(1)", "tune(rows=[4])")]
-    done = run(tmp_path, learners([*methods, "lab.train(lab.model())"]), "import copy; V = copy.copy(Model())")
+    others = "lab.train(lab.model())", "sum(lab.model().scale(x) for x in (2, 3))", "0; lab.model().mix()"
+    done = run(tmp_path, learners([*methods, *others]), "import copy; V = copy.copy(Model())")
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
 def test_reading_a_result_causes_no_warning_even_if_that_fills_a_cache_or_counts(tmp_path):
     methods = [f"lab.model().{each}" for each in ("predict(2)", "counted(2)", "cached(2)", "lazy()", "logged(2)")]
     others = "0; lab.show(lab.model())", "0; lab.copy_of(lab.model())", "0; rate = lab.model().rate; rate += 1"
+    others += "0; lab.model().predict(0)", "0; table = lab.model().seen.copy(); table[1] = 2"
     done = run(tmp_path, learners([*methods, *others]), f"{REGISTERS}; V = Model()")
     assert (done.stdout, done.stderr) == ("[]\n", "")
 

@@ -16,6 +16,7 @@ from typing import Any
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_output, is_user_scope, target
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, TESTS, Effect, Path
+from tasksprint.worker.pickling.module_locations import is_library
 
 ENTERED_MAX = 200  # The number of functions into which such objects are followed.
 
@@ -25,15 +26,15 @@ def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]
     found, changes = set[int](), _Changes()
 
     def ids_on(code: Code, path: Path) -> Set[int]:
+        if _is_copy(code, path):
+            return set()
         ways = [(code, path)] * (code.code in own_codes)  # A global of the script may hold a getter's result.
         return among & {id(it) for each, way in (*ways, *code.through_getters(path)) for it in each.objects_on(way)[1:]}
 
     for code in called if among else ():
         for effect in code.effects:
             with suppress(Exception):  # A proxy may raise anything when it is inspected.
-                is_dropped = effect.action == DROPS
-                found |= ids_on(code, effect.path[:-1]) if is_dropped and effect.path[1:] else set()
-                for path in changes.made_by(code, effect, partial(ids_on, code), counts_all=is_dropped):
+                for path in changes.made_by(code, effect, partial(ids_on, code), counts_all=effect.action == DROPS):
                     found |= ids_on(code, path)
     return found
 
@@ -65,20 +66,23 @@ class _Changes:
             paths = [*(path[:-1] if each is holder else ("",) for each in receivers), *effect.arguments]
             values = [*receivers, *(_ends(code, each)[1] for each in effect.arguments)]
             given, bound = (by_parameter(function.__code__, each, effect.keywords) for each in (paths, values))
-            changed = self._parameters(Code(function.__code__, function.__globals__, bound), counts_all=counts_all)
-            yield from (each for name, each in given.items() if name in changed)
+            callee = Code(function.__code__, function.__globals__, bound)
+            yield from (given[name] for name in self._parameters(callee, counts_all=counts_all))
+            if counts_all and action == DROPS and (_may_do_more(callee) or len(self._entered) >= ENTERED_MAX):
+                yield from paths[: len(receivers)]
         elif path[1:]:
             is_for_effect = action == DROPS and (counts_all or effect.arguments) and not is_output(code, path)
             is_like_pop = issubclass(type(holder), dict | list | set | deque) and path[-1] in vars(MutableMapping)
             yield from [path[:-1]] if is_for_effect or is_like_pop else ()
 
     def _parameters(self, function: Code, *, counts_all: bool) -> set[str]:
-        if (key := (*function.key, counts_all)) in self._entered or len(self._entered) >= ENTERED_MAX:
+        if (key := (*function.key, *function.bound, counts_all)) in self._entered or len(self._entered) >= ENTERED_MAX:
             return self._entered.get(key, set())
         found = self._entered[key] = set()
 
         def parameter_of(path: Path) -> Any:
-            return start if (start := function.without_aliases(path)[0]) in function.bound else None
+            start = function.without_aliases(path)[0]
+            return start if start in function.bound and not _is_copy(function, path) else None
 
         for each in function.effects:
             names = filter(None, map(parameter_of, self.made_by(function, each, parameter_of, counts_all=counts_all)))
@@ -98,6 +102,20 @@ def _is_bookkeeping(function: Code, change: Effect, parameter: str) -> bool:
         return False
     assigned = {each.path for each in found if each.action == ASSIGNS and each.path[1:]}
     return _is_augmented(function, change) or any(each.path in assigned for each in tests)
+
+
+def _may_do_more(method: Code) -> bool:
+    """Return whether a method may change its object in ways that are not followed, as with `shuffle(self.rows)`."""
+    has_statement = any(it.action == DROPS and not is_output(method, it.path) for it in method.effects)
+    return has_statement or bool(method.code.co_freevars)  # A decorator's wrapper has those, and so does `super()`.
+
+
+def _is_copy(code: Code, path: Path) -> bool:
+    """Return whether a path ends at what the method `copy` of a library's object returns."""
+    if (path := code.without_aliases(path))[-2:] != ("copy", effects.RESULT) or len(path) < 3:
+        return False
+    holder = _ends(code, path[:-1])[0]
+    return holder is not None and is_library(type(holder).__module__)
 
 
 def _is_augmented(code: Code, effect: Effect) -> bool:

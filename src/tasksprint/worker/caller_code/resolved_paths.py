@@ -168,7 +168,9 @@ def called_from(starts: Iterable[Code]) -> Iterator[Code]:
         yield code
         calls = (each for each in code.effects if each.action == effects.CALLS or each.is_for_effect)
         found = [each for each in map(code.callee, calls) if each and is_user_scope(each.scope)]
-        inner = (each for each in code.code.co_consts if type(each) is CodeType and code.code.co_flags & CO_OPTIMIZED)
+        inner = [each for each in code.code.co_consts if type(each) is CodeType]
+        if not code.code.co_flags & CO_OPTIMIZED:  # A module or a class runs only its comprehensions.
+            inner = [each for each in inner if ".0" in each.co_varnames]
         found += (Code(it, code.scope, {name: code.value_of((name,)) for name in it.co_freevars}) for it in inner)
         for each in found:
             if (key := each.key) not in seen:
