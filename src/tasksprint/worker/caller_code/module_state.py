@@ -538,7 +538,9 @@ class ModuleState:
             return
         if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
             new = {step: each for step, each in new.items() if isinstance(step, str)}
-        if any(each is MISSING and isinstance(step, int) for step, each in new.items()):
+        if issubclass(type(value), dict):
+            self._skip_unsent_items(number, new)
+        elif any(each is MISSING and isinstance(step, int) for step, each in new.items()):
             return  # One of the items could not be built, and the positions of the others depend on it.
         for step in own if old is None else old.fields:
             if step not in record.fields and self._is_deleted(number, step, own.get(step), is_first=old is None):
@@ -549,6 +551,15 @@ class ModuleState:
         self._set(number, own, new, order=record.fields if old is None else None)
         if record.kind == graph.ROOT and self._is_initializing:
             self._initialized[number] = layout.fields_of(value)
+
+    def _skip_unsent_items(self, number: int, new: dict[Step, Any]) -> None:
+        """Correct the fields of a dict whose keys and values have positions. An unsent item stays as it is here."""
+        for at in [step for step in new if isinstance(step, int) and step % 2 and step - 1 in new]:
+            part = self._records.part(number, at)
+            if new[at] is MISSING or (part is not None and part not in self._objects and self._obstacle(part)):
+                new[at] = dict.get(self._objects[number], new[at - 1], MISSING)
+            if new[at] is MISSING or new[at - 1] is MISSING:
+                new[at] = new[at - 1] = MISSING
 
     def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, order: Any = None) -> None:
         value = self._objects[number]
