@@ -99,3 +99,95 @@ def test_the_script_may_have_used_it_first(tmp_path, kind):
 def test_a_call_that_would_not_open_it_gets_an_error_instead_of_none(tmp_path, kind):
     done = script(tmp_path, "import sqlite3" + textwrap.dedent(LAZY["global"]) + NOT_LAZY[kind] + ENDING)
     assert "of the script, of type Connection, cannot be pickled" in done.stdout
+
+
+CONNECT = "sqlite3.connect(':memory:')"
+OF_CLASS = textwrap.dedent(LAZY["class attribute"])
+CACHED = f"""
+class Store:
+ @functools.cached_property
+ def link(self): return {CONNECT}
+ def configure(self): self.link.row_factory = None
+store = Store()
+def ask(): return store.link.execute('select 1').fetchone()
+"""
+IN_MODULES = {
+    **{name.replace(" ", "_"): textwrap.dedent(text) for name, text in LAZY.items()},
+    "closing": f"{OF_CLASS}def close():\n if Store.link: Store.link.close(); Store.link = None",
+    "thread": f"T = threading.local()\ndef link():\n if not hasattr(T, 'c'): T.c = {CONNECT}\n return T.c\n{ASK}",
+    "cached": CACHED,
+}
+
+
+def ask_modules(folder, modules, line=""):
+    for name, text in modules.items():
+        (folder / f"of_{name}.py").write_text(f"import functools, sqlite3, threading\n{text}")
+    names = ", ".join(f"of_{name}" for name in modules)
+    text = f"import tasksprint, {names}\n{line}\nfirst = {{each: each.ask() for each in [{names}]}}\n"
+    text += "with tasksprint.Executor(1) as ex:\n found = {each: ex.submit(each.ask) for each in first}\n"
+    return script(
+        folder,
+        text + "print([it.__name__ for it in first if found[it].exception() or found[it].result() != first[it]])",
+    )
+
+
+def test_a_module_opens_its_own_without_a_warning(tmp_path):
+    done = ask_modules(tmp_path, IN_MODULES)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("more", "line"),
+    [
+        ("", f"import sqlite3; of_lab.Store.link = {CONNECT}"),
+        ("def use(path): Store.link = sqlite3.connect(path)", "of_lab.use(':memory:')"),
+        ("", "of_lab.Store.get().row_factory = None"),
+        ("def peek(): return Store.link.total_changes", ""),
+    ],
+)
+def test_a_warning_names_a_modules_connection_that_a_worker_would_not_open_in_the_same_way(tmp_path, more, line):
+    assert ask_modules(tmp_path, {"lab": OF_CLASS + more}, line).stderr.count("of_lab.Store.link is not the same") == 1
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_cached_property_that_the_script_has_changed(tmp_path):
+    done = ask_modules(tmp_path, {"lab": CACHED}, "of_lab.store.configure()")
+    assert done.stderr.count("of_lab.store.link is not the same") == 1
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_reopened_database_that_lacks_the_scripts_rows(tmp_path):
+    more = "def run(sql): return list(Store.get().execute(sql))"
+    done = ask_modules(tmp_path, {"lab": OF_CLASS + more}, "of_lab.run('create table t(a)')")
+    assert done.stderr.count("of_lab.Store.link is not the same") == 1
+
+
+SINGLETONS = f"""
+class Singleton(type):
+ instances = {{}}
+ def __call__(cls, *arguments):
+  if cls not in cls.instances: cls.instances[cls] = super().__call__(*arguments)
+  return cls.instances[cls]
+class Store(metaclass=Singleton):
+ def __init__(self, name=''): self.link = {CONNECT}
+class Settings(metaclass=Singleton):
+ def __init__(self, level=0): self.level = level
+class Other(metaclass=Singleton): pass
+def ask(): return Settings().level, type(Store()).__name__
+"""
+
+
+@pytest.mark.warns
+def test_the_other_singletons_arrive_if_one_has_a_connection(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import sqlite3{SINGLETONS}")
+    text = """
+        import lab, tasksprint
+        lab.Store("a"), lab.Settings(1)
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.ask).result())
+            lab.Other()
+            print(ex.submit(lab.ask).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr.count("lab.Singleton.instances[1] is not")) == ("(1, 'Store')\n" * 2, 1)

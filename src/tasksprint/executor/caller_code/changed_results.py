@@ -14,7 +14,7 @@ from types import CodeType
 from typing import Any
 
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_output, is_user_scope, target
-from tasksprint.worker.pickling import bytecode, effects
+from tasksprint.worker.pickling import bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.module_locations import is_library
 
@@ -28,7 +28,8 @@ def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]
     def ids_on(code: Code, path: Path) -> Set[int]:
         if _is_copy(code, path):
             return set()
-        ways = [(code, path)] * (code.code in own_codes)  # A global of the script may hold a getter's result.
+        # A global of the script may hold a getter's result, and so does the attribute of a cached property.
+        ways = [(code, path)] * (code.code in own_codes or _has_cached_property(code, path))
         return among & {id(it) for each, way in (*ways, *code.through_getters(path)) for it in each.objects_on(way)[1:]}
 
     for code in called if among else ():
@@ -116,6 +117,11 @@ def _is_copy(code: Code, path: Path) -> bool:
         return False
     holder = _ends(code, path[:-1])[0]
     return holder is not None and is_library(type(holder).__module__)
+
+
+def _has_cached_property(code: Code, path: Path) -> bool:
+    holders = code.objects_on(path := code.without_aliases(path))[1:]
+    return any(map(transient.has_cached_property, holders, path[1:]))
 
 
 def _is_augmented(code: Code, effect: Effect) -> bool:

@@ -58,7 +58,19 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
                         flags.discard(flag)
                         left |= _results_left(users, fields, setup, flag)
     others = (Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left)
-    return left.union(each.step for each in others if setup_flags.stays_blank(each))
+    return left.union(
+        each.step for each in others if _is_reopened(setup_flags, fields, each) or setup_flags.stays_blank(each)
+    )
+
+
+def _is_reopened(setup_flags: SetupFlags, fields: Fields, flag: Flag) -> bool:
+    """Return whether a value cannot be sent, as with a connection, and this worker makes its own on first use."""
+    records = setup_flags.users.records
+    if (part := records.part(flag.number, flag.step)) is None or part in records.hints.changed_results:
+        return False
+    return (
+        records[part].kind >= graph.OBJECT and not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
+    )
 
 
 def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:

@@ -148,6 +148,16 @@ class SetupFlags:
             return False
         return True
 
+    def is_filled_on_first_use(self, flag: Flag) -> bool:
+        """Return whether the module's code fills a field before it reads it, and the script has had no say in that."""
+        users, route = self.users, self._route(flag)
+        if users.is_among(route, users.records.uses.written) or any(users.setters_of(route, is_container=False)):
+            return False
+        if transient.has_cached_property(flag.holder, flag.step):
+            return True
+        blocks = list(self._blocks(flag))
+        return any(_DATA in each.changes for each in blocks) and not self._is_seen_early(flag, blocks)
+
     def revise_for(self, module: str) -> list[Flag]:
         """Decide again after an import. Reset the flags of its setups, and return those that must be copied now."""
         if module in self._modules:
@@ -194,16 +204,19 @@ class SetupFlags:
         return blocks
 
     def _can_wait(self, flag: Flag, blocks: list[_Block]) -> bool:
-        """Return False and warn if the script uses a flag, or a function may read it before a setup has run."""
+        if is_seen := self._is_seen_early(flag, blocks):
+            warn(self.users.records, blocks[0].function)
+        return not is_seen
+
+    def _is_seen_early(self, flag: Flag, blocks: list[_Block]) -> bool:
+        """Return whether the script uses a flag, or a function may read it before a setup has run."""
         users, uses, route = self.users, self.users.records.uses, self._route(flag)
         whole = route[:-1] if flag.is_in_data else route
         # The script's running code may have added to a container.
         names = uses.mentioned if flag.is_container else uses.in_functions
         readers = (it for step in {whole[-1], flag.step} for it in self._functions_with(step))
         is_used = users.is_among(whole, names) or (type(flag.step) is str and users.is_among(route, names))
-        if is_seen := is_used or any(_reads_early(it, flag, blocks) for it in readers):
-            warn(users.records, blocks[0].function)
-        return not is_seen
+        return is_used or any(_reads_early(it, flag, blocks) for it in readers)
 
     def _blocks(self, flag: Flag) -> Iterator[_Block]:
         for code in self._functions_with(flag.step):

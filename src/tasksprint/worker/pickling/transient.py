@@ -12,6 +12,7 @@ import re
 import sys
 from contextlib import suppress
 from functools import lru_cache
+from inspect import getattr_static
 from itertools import islice
 from types import FunctionType
 from typing import Any
@@ -120,6 +121,10 @@ def derived(kind: type) -> frozenset[str]:
         names.update(_DERIVED.get(_name(base), "").split())
         names.update(name for name, each in vars(base).items() if _is_cached_property(type(each)))
     return frozenset(names)
+
+
+def has_cached_property(holder: Any, name: object) -> bool:
+    return type(name) is str and _is_cached_property(type(getattr_static(type(holder), name, None)))
 
 
 def _is_cached_property(kind: type) -> bool:
