@@ -1,14 +1,19 @@
-"""Checks that an actor's saved state is really safe, and that the actor is given up only when that state is gone."""
+"""Checks that an actor's saved state is safe, that it is replayed, and that it is given up only if that is gone."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 
 from tasksprint.sim.observers.checker import Checker
+from tasksprint.view.actors.replay import STALE
 from tasksprint.view.actors.saved_states import ABSENT, LOST
 from tasksprint.view.machine import Machine
-from tasksprint.view.operations import AnyOperation
+from tasksprint.view.operations import AnyOperation, Done, Reports
 from tasksprint.view.state.records import Actor, JobState
+
+# A step finds its actor's object gone about once for each fault. Without a replay, it does so in a busy loop.
+STALE_REPORTS_MAX = 50
 
 
 class SavedActorChecker(Checker):
@@ -21,8 +26,14 @@ class SavedActorChecker(Checker):
         self._safe: set[tuple[str, int]] = set()
         self._held: dict[tuple[str, int], tuple[str, ...]] = {}  # The last holders of each state.
         self._failed: set[tuple[str, int]] = set()
+        self._stale = Counter[tuple[int, int]]()
 
     def after_entry(self, machine: Machine, operations: Sequence[AnyOperation]) -> None:
+        for report in (it for each in operations if isinstance(each, Reports) for it in each.reports):
+            if isinstance(report, Done) and STALE in report.values:
+                self._stale[report.job, report.task] += 1
+                if self._stale[report.job, report.task] > STALE_REPORTS_MAX:
+                    self.fail(f"task {report.task} keeps finding its actor's object gone, so that is not replayed")
         for job in machine.running_jobs():
             for actor in job.actors.values():
                 self._check_copies(machine, job, actor)
