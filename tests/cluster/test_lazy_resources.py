@@ -191,3 +191,10 @@ def test_the_other_singletons_arrive_if_one_has_a_connection(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr.count("lab.Singleton.instances[1] is not")) == ("(1, 'Store')\n" * 2, 1)
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("source", ["(each for each in 'ab')", "open(__file__)"])
+def test_a_warning_names_a_generator_or_a_file_that_the_script_has_started(tmp_path, source):
+    module = OF_CLASS.replace('sqlite3.connect(":memory:")', source) + "def ask(): return next(Store.get())"
+    assert ask_modules(tmp_path, {"lab": module}).stderr.count("of_lab.Store.link is not the same") == 1

@@ -24,12 +24,15 @@ from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS
+from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import global_at
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
+# In `assigned_fields`, these mark an object that has been stored as an item, and a container whose items have moved.
+STORED, POSITIONS = object(), object()
+_MOVING_METHODS = {each.__name__ for each in (list.clear, list.insert, list.pop, list.remove, list.reverse, list.sort)}
 
 
 class ScriptCode:
@@ -90,14 +93,13 @@ class ScriptCode:
     def assigned_fields(self) -> set[tuple[int, Any]]:
         """The `id` of each object and the field that the running code assigns, or passes to a function that does.
 
-        An object that it only assigns something inside has the field None.
+        An object that it only assigns something inside has the field None. See also `STORED` and `POSITIONS`.
         """
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
-            for each in (each for each in code.effects if each.action == ASSIGNS):
+            for each in (it for it in code.effects if it.action == ASSIGNS or it.path[-1] in _MOVING_METHODS):
                 if code.code in self.own_codes or effects.uses_arguments(code.code, each):
-                    *outer, holder, _ = code.objects_on(each.path)
-                    found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
+                    found.update(_fields_assigned(code, each))
         return found
 
     def changed_among(self, ids: Set[int]) -> set[int]:
@@ -159,6 +161,21 @@ class ScriptCode:
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
+
+
+def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
+    *outer, holder, _ = code.objects_on(effect.path)
+    if effect.action == ASSIGNS:
+        yield from ((id(holder), effect.path[-1]), *((id(it), None) for it in (*outer, holder)))
+    if not issubclass(type(holder), dict | list):
+        return
+    is_item = type(step := effect.path[-1]) is tuple
+    if effect.action != ASSIGNS or (is_item and not effect.arguments[1:]):  # With `del`, there is only a key.
+        yield id(holder), POSITIONS
+    elif is_item:
+        key = code.value_of(effect.arguments[-1]) if step == effects.COMPUTED_KEY else step[0]
+        with suppress(Exception):  # The methods of the base classes do not fill in a missing key.
+            yield id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key)), STORED
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

@@ -610,7 +610,7 @@ class ModuleState:
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
-            is_unchanged = record.kind == graph.OPAQUE and record.is_whole
+            is_unchanged = record.kind == graph.OPAQUE and record.is_whole and (is_first or number not in self._objects)
             if is_unchanged and own is not MISSING and layout.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, record, is_first=is_first):

@@ -66,11 +66,12 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
 def _is_reopened(setup_flags: SetupFlags, fields: Fields, flag: Flag) -> bool:
     """Return whether a value cannot be sent, as with a connection, and this worker makes its own on first use."""
     records = setup_flags.users.records
-    if (part := records.part(flag.number, flag.step)) is None or part in records.hints.changed_results:
+    part = records.part(flag.number, flag.step)
+    if part is None or part in records.hints.changed_results or records[part].kind < graph.OBJECT:
         return False
-    return (
-        records[part].kind >= graph.OBJECT and not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
-    )
+    if records[part].signature.startswith((layout.STARTED_GENERATOR, "builtins.", "_io.")):  # Reading changes those.
+        return False
+    return not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
 
 
 def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:

@@ -35,6 +35,7 @@ ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom
 CONTAINER_ITEMS = 2_000  # A longer container is compared and sent as a whole, whatever it holds.
 SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
+STARTED_GENERATOR = "started generator"  # Its signature.
 _REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
 MISSING: Any = object()
 GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
@@ -156,7 +157,7 @@ def signature(value: Any) -> str:
     if issubclass(kind, type) or kind is by_value.CachedFunction:
         return f"{kind.__name__} {getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
     if kind is GeneratorType and value.gi_suspended:  # A new one cannot stand for it.
-        return "started generator"
+        return STARTED_GENERATOR
     return f"module {own_dict(value).get('__name__')}" if issubclass(kind, ModuleType) else _name_of(kind)
 
 
