@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Container, Iterable, Iterator, MutableMapping, Set
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from types import CodeType
 from typing import Any
 
@@ -19,24 +20,27 @@ from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, T
 from tasksprint.worker.pickling.module_locations import is_library
 
 ENTERED_MAX = 200  # The number of functions into which such objects are followed.
+# The number of `return` statements that are followed in all, and for each path after that.
+RESULTS_MAX, RESULTS_PER_PATH = 2_000, 3
 
 
 def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]) -> set[int]:
     """Return those of the `id`s in `among` whose objects, or parts of them, the `called` code may change."""
     found, changes = set[int](), _Changes()
 
-    def ids_on(code: Code, path: Path) -> Set[int]:
-        if _is_copy(code, path):
+    def ids_on(code: Code, is_own: bool, path: Path) -> Set[int]:
+        if changes.is_copy(code, path):
             return set()
         # A global of the script may hold a getter's result, and so does the attribute of a cached property.
-        ways = [(code, path)] * (code.code in own_codes or _has_cached_property(code, path))
-        return among & {id(it) for each, way in (*ways, *code.through_getters(path)) for it in each.objects_on(way)[1:]}
+        ways = changes.objects_on(code, path)[0 if is_own or _has_cached_property(code, path) else 1 :]
+        return among & {id(it) for each in ways for it in each[1:]}
 
     for code in called if among else ():
+        matters = partial(ids_on, code, code.code in own_codes)
         for effect in code.effects:
             with suppress(Exception):  # A proxy may raise anything when it is inspected.
-                for path in changes.made_by(code, effect, partial(ids_on, code), counts_all=effect.action == DROPS):
-                    found |= ids_on(code, path)
+                for path in changes.made_by(code, effect, matters, counts_all=effect.action == DROPS):
+                    found |= matters(path)
     return found
 
 
@@ -48,6 +52,23 @@ class _Changes:
 
     def __init__(self) -> None:
         self._entered: dict[tuple[Any, ...], set[str]] = {}  # The parameters that each function changes.
+        self._resolved: dict[tuple[int, Path], tuple[Code, list[list[Any]]]] = {}  # The code keeps its `id` valid.
+        self._budget = RESULTS_MAX
+
+    def objects_on(self, code: Code, path: Path) -> list[list[Any]]:
+        """Return the objects on a path, and then those on each path that its getters make of it."""
+        if (key := (id(code), path)) not in self._resolved:
+            ways = list(islice(code.through_getters(path), max(self._budget, RESULTS_PER_PATH)))
+            self._budget -= len(ways)
+            self._resolved[key] = code, [each.objects_on(way) for each, way in ((code, path), *ways)]
+        return self._resolved[key][1]
+
+    def is_copy(self, code: Code, path: Path) -> bool:
+        """Return whether a path ends at what the method `copy` of a library's object returns."""
+        if (path := code.without_aliases(path))[-2:] != ("copy", effects.RESULT) or len(path) < 3:
+            return False
+        holder = self._ends(code, path[:-1])[0]
+        return holder is not None and is_library(type(holder).__module__)
 
     def made_by(
         self, code: Code, effect: Effect, matters: Callable[[Path], object], *, counts_all: bool
@@ -57,15 +78,15 @@ class _Changes:
         if action == ASSIGNS and path[1:]:
             yield path[:-1]
         elif action == ASSIGNS and _is_augmented(code, effect):
-            kind = type(_ends(code, path)[1])
+            kind = type(self._ends(code, path)[1])
             yield from [path] if hasattr(kind, "__iadd__") or hasattr(kind, "__ior__") else ()
         if action not in (CALLS, DROPS) or not any(matters(it) for it in (path[:-1], *effect.arguments) if it):
             return
-        holder, called = _ends(code, path)
+        holder, called = self._ends(code, path)
         function, receivers = target(holder, called)
         if function and is_user_scope(function.__globals__):
             paths = [*(path[:-1] if each is holder else ("",) for each in receivers), *effect.arguments]
-            values = [*receivers, *(_ends(code, each)[1] for each in effect.arguments)]
+            values = [*receivers, *(self._ends(code, each)[1] for each in effect.arguments)]
             given, bound = (by_parameter(function.__code__, each, effect.keywords) for each in (paths, values))
             callee = Code(function.__code__, function.__globals__, bound)
             yield from (given[name] for name in self._parameters(callee, counts_all=counts_all))
@@ -83,12 +104,17 @@ class _Changes:
 
         def parameter_of(path: Path) -> Any:
             start = function.without_aliases(path)[0]
-            return start if start in function.bound and not _is_copy(function, path) else None
+            return start if start in function.bound and not self.is_copy(function, path) else None
 
         for each in function.effects:
             names = filter(None, map(parameter_of, self.made_by(function, each, parameter_of, counts_all=counts_all)))
             found.update(name for name in names if counts_all or not _is_bookkeeping(function, each, name))
         return found
+
+    def _ends(self, code: Code, path: Path) -> list[Any]:
+        """Return the last two objects on a path. Unknown ones are None."""
+        found = (each[-2:] for each in self.objects_on(code, path))
+        return max(found, key=lambda it: (type(it[1]) not in (type(None), property), it[0] is not None))
 
 
 def _is_bookkeeping(function: Code, change: Effect, parameter: str) -> bool:
@@ -111,14 +137,6 @@ def _may_do_more(method: Code) -> bool:
     return has_statement or bool(method.code.co_freevars)  # A decorator's wrapper has those, and so does `super()`.
 
 
-def _is_copy(code: Code, path: Path) -> bool:
-    """Return whether a path ends at what the method `copy` of a library's object returns."""
-    if (path := code.without_aliases(path))[-2:] != ("copy", effects.RESULT) or len(path) < 3:
-        return False
-    holder = _ends(code, path[:-1])[0]
-    return holder is not None and is_library(type(holder).__module__)
-
-
 def _has_cached_property(code: Code, path: Path) -> bool:
     holders = code.objects_on(path := code.without_aliases(path))[1:]
     return any(map(transient.has_cached_property, holders, path[1:]))
@@ -126,9 +144,3 @@ def _has_cached_property(code: Code, path: Path) -> bool:
 
 def _is_augmented(code: Code, effect: Effect) -> bool:
     return effect.path[0] in effect.inputs and effect.lines.start in bytecode.augmented_lines(code.code)
-
-
-def _ends(code: Code, path: Path) -> list[Any]:
-    """Return the last two objects on a path. Unknown ones are None."""
-    found = [each.objects_on(way)[-2:] for each, way in ((code, path), *code.through_getters(path))]
-    return max(found, key=lambda it: (type(it[1]) not in (type(None), property), it[0] is not None))
