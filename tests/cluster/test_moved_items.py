@@ -8,6 +8,7 @@ import enum, os, sqlite3
 class Key(enum.Enum): A, B, C = range(3)
 def link(name): return sqlite3.connect(name)
 LIST, NAMED, KEYED = [link("a"), link("b")], {"a": link("a"), "b": link("b")}, {Key.A: link("a"), Key.B: link("b")}
+SPARE = link('s')
 def put(key, value): KEYED[key] = value
 def names():
     links = [each for each in (*LIST, *NAMED.values(), *KEYED.values()) if each]
@@ -47,6 +48,11 @@ def test_a_warning_names_a_connection_that_the_script_has_moved_or_replaced(tmp_
 
 def test_adding_other_items_causes_no_warning(tmp_path):
     done = run(tmp_path, "lab.LIST.append(0); lab.put(Key.C, 0); key = 'c'; lab.NAMED[key] = 0; del lab.NAMED['b']")
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_a_connection_that_the_script_stores_under_a_further_key_arrives(tmp_path):
+    done = run(tmp_path, "key = 'c'; lab.NAMED[key] = lab.SPARE")
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 

@@ -20,7 +20,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.executor.caller_code.script_code import POSITIONS, STORED, ScriptCode
+from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.script_classes import name_in
@@ -298,7 +298,7 @@ class ModuleObjects:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""
         fields: list[tuple[int, Any]] = [(id(node.value), None)]
         while parent := self.nodes.get(node.parent):
-            fields += (id(parent.value), node.step), (id(node.value), STORED)
+            fields += (id(parent.value), node.step), (id(parent.value), id(node.value))
             fields += [(id(parent.value), POSITIONS)] if type(node.step) is int else ()  # A worker looks for it there.
             node = parent
         return not self.script.assigned_fields.isdisjoint(fields)

@@ -30,8 +30,7 @@ from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
-# In `assigned_fields`, these mark an object that has been stored as an item, and a container whose items have moved.
-STORED, POSITIONS = object(), object()
+POSITIONS = object()  # In `assigned_fields`, the field of a container whose items may have moved.
 _MOVING_METHODS = {each.__name__ for each in (list.clear, list.insert, list.pop, list.remove, list.reverse, list.sort)}
 
 
@@ -93,7 +92,7 @@ class ScriptCode:
     def assigned_fields(self) -> set[tuple[int, Any]]:
         """The `id` of each object and the field that the running code assigns, or passes to a function that does.
 
-        An object that it only assigns something inside has the field None. See also `STORED` and `POSITIONS`.
+        An object that it only assigns something inside has the field None. The field of an item is also its `id`.
         """
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
@@ -175,7 +174,7 @@ def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
     elif is_item:
         key = code.value_of(effect.arguments[-1]) if step == effects.COMPUTED_KEY else step[0]
         with suppress(Exception):  # The methods of the base classes do not fill in a missing key.
-            yield id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key)), STORED
+            yield id(holder), id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key))
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
