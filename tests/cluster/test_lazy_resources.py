@@ -198,3 +198,16 @@ def test_the_other_singletons_arrive_if_one_has_a_connection(tmp_path):
 def test_a_warning_names_a_generator_or_a_file_that_the_script_has_started(tmp_path, source):
     module = OF_CLASS.replace('sqlite3.connect(":memory:")', source) + "def ask(): return next(Store.get())"
     assert ask_modules(tmp_path, {"lab": module}).stderr.count("of_lab.Store.link is not the same") == 1
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_connection_that_the_script_opens_and_changes_after_the_first_call(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import sqlite3{OF_CLASS}def ping(): pass")
+    text = """
+        import lab, tasksprint
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lab.ping).result()
+            lab.Store.get().row_factory = None
+            ex.submit(lab.ask).result()
+    """
+    assert script(tmp_path, text).stderr.count("lab.Store.link is not the same") == 1

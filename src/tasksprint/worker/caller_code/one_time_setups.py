@@ -67,11 +67,12 @@ def _is_reopened(setup_flags: SetupFlags, fields: Fields, flag: Flag) -> bool:
     """Return whether a value cannot be sent, as with a connection, and this worker makes its own on first use."""
     records = setup_flags.users.records
     part = records.part(flag.number, flag.step)
-    if part is None or part in records.hints.changed_results or records[part].kind < graph.OBJECT:
+    if part is None or part not in records.snapshot.records:  # The hints say nothing about a later object.
         return False
-    if records[part].signature.startswith((layout.STARTED_GENERATOR, "builtins.", "_io.")):  # Reading changes those.
+    if part in records.hints.changed_results or records[part].kind < graph.OBJECT:
         return False
-    return not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
+    is_changed_by_reading = records[part].signature.startswith((layout.STARTED_GENERATOR, "builtins.", "_io."))
+    return not is_changed_by_reading and not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
 
 
 def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:
