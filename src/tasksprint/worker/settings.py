@@ -190,6 +190,10 @@ def preserved(folder: str, variables: Mapping[str, str]) -> Iterator[None]:
         write(name, settings)
 
 
+def command_line_values() -> set[str]:
+    return {word.rpartition("=")[2] for word in sys.argv[1:]}
+
+
 def _set_variables(variables: Mapping[str, str]) -> None:
     for name in os.environ.keys() - variables.keys():
         del os.environ[name]

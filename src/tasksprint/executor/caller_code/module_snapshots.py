@@ -20,7 +20,6 @@ from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
-from tasksprint.worker.caller_code.possible_changes import command_line_values
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
@@ -117,8 +116,8 @@ class ModuleSnapshots:
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
-        opaque = ((it, self._objects.nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE)
         nodes = self._objects.nodes
+        opaque = ((it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE)
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         hints = Hints(
             uses,
@@ -132,7 +131,7 @@ class ModuleSnapshots:
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
-            values = script.strings_among({*written.values()}) | command_line_values()
+            values = script.strings_among({*written.values()}) | settings.command_line_values()
             hints = hints._replace(variables=frozenset(name for name in written if written[name] in values))
         elif any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence

@@ -15,7 +15,6 @@ from typing import Any, NamedTuple
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
-from tasksprint.worker.caller_code.possible_changes import command_line_values
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_effects import Setup, is_module
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, warn
@@ -23,6 +22,7 @@ from tasksprint.worker.pickling import effects, layout, transient, trial_copies
 from tasksprint.worker.pickling.effects import ASSIGNS, DROPS, TESTS, Effect
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.settings import command_line_values
 
 NEW_KEYS_MAX = 100  # If the script has set more keys of a dict, they are data, and none is taken for a flag.
 

@@ -153,10 +153,6 @@ class PossibleChanges:
         return "globals" in holder or self.users.is_meant(route[:2], inside)
 
 
-def command_line_values() -> set[str]:
-    return {word.rpartition("=")[2] for word in sys.argv[1:]}
-
-
 @lru_cache(4_096)
 def _without_aliases(function: CodeType) -> list[effects.Effect]:
     """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
