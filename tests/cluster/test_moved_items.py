@@ -1,4 +1,4 @@
-"""A worker never takes one of its connections for another without a warning, although it finds them by position."""
+"""A worker finds a container's connections by position, so it warns if the script has moved or replaced one."""
 
 import pytest
 from tests.cluster.running import script

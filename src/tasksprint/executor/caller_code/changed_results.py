@@ -20,7 +20,7 @@ from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, T
 from tasksprint.worker.pickling.module_locations import is_library
 
 ENTERED_MAX = 200  # The number of functions into which such objects are followed.
-# The number of `return` statements that are followed in all, and for each path after that.
+# After following this many `return` statements in total, the search follows only a few for each path.
 RESULTS_MAX, RESULTS_PER_PATH = 2_000, 3
 
 
@@ -52,11 +52,12 @@ class _Changes:
 
     def __init__(self) -> None:
         self._entered: dict[tuple[Any, ...], set[str]] = {}  # The parameters that each function changes.
-        self._resolved: dict[tuple[int, Path], tuple[Code, list[list[Any]]]] = {}  # The code keeps its `id` valid.
+        # Each value holds the `Code`, so that the `id` in its key is not reused.
+        self._resolved: dict[tuple[int, Path], tuple[Code, list[list[Any]]]] = {}
         self._budget = RESULTS_MAX
 
     def objects_on(self, code: Code, path: Path) -> list[list[Any]]:
-        """Return the objects on a path, and then those on each path that its getters make of it."""
+        """Return the objects on a path, and then those on each version of it from `Code.through_getters`."""
         if (key := (id(code), path)) not in self._resolved:
             ways = list(islice(code.through_getters(path), max(self._budget, RESULTS_PER_PATH)))
             self._budget -= len(ways)
@@ -73,7 +74,7 @@ class _Changes:
     def made_by(
         self, code: Code, effect: Effect, matters: Callable[[Path], object], *, counts_all: bool
     ) -> Iterator[Path]:
-        """Yield the paths of the objects that an effect changes."""
+        """Yield the paths of the objects that an effect changes. A call is skipped unless a path in it `matters`."""
         action, path = effect[:2]
         if action == ASSIGNS and path[1:]:
             yield path[:-1]
@@ -112,7 +113,7 @@ class _Changes:
         return found
 
     def _ends(self, code: Code, path: Path) -> list[Any]:
-        """Return the last two objects on a path. Unknown ones are None."""
+        """Return the last two objects on the version of a path that resolves furthest. Unknown ones are None."""
         found = (each[-2:] for each in self.objects_on(code, path))
         return max(found, key=lambda it: (type(it[1]) not in (type(None), property), it[0] is not None))
 
@@ -134,7 +135,7 @@ def _is_bookkeeping(function: Code, change: Effect, parameter: str) -> bool:
 def _may_do_more(method: Code) -> bool:
     """Return whether a method may change its object in ways that are not followed, as with `shuffle(self.rows)`."""
     has_statement = any(it.action == DROPS and not is_output(method, it.path) for it in method.effects)
-    return has_statement or bool(method.code.co_freevars)  # A decorator's wrapper has those, and so does `super()`.
+    return has_statement or bool(method.code.co_freevars)  # A wrapper is a closure, as is a user of `super()`.
 
 
 def _has_cached_property(code: Code, path: Path) -> bool:

@@ -299,7 +299,8 @@ class ModuleObjects:
         fields: list[tuple[int, Any]] = [(id(node.value), None)]
         while parent := self.nodes.get(node.parent):
             fields += (id(parent.value), node.step), (id(parent.value), id(node.value))
-            fields += [(id(parent.value), POSITIONS)] if type(node.step) is int else ()  # A worker looks for it there.
+            if type(node.step) is int:  # A worker finds such an item by its position.
+                fields.append((id(parent.value), POSITIONS))
             node = parent
         return not self.script.assigned_fields.isdisjoint(fields)
 

@@ -92,7 +92,8 @@ class ScriptCode:
     def assigned_fields(self) -> set[tuple[int, Any]]:
         """The `id` of each object and the field that the running code assigns, or passes to a function that does.
 
-        An object that it only assigns something inside has the field None. The field of an item is also its `id`.
+        An object that it only assigns something inside has the field None. An assigned item is listed a second time,
+        with the item's `id` as the field, because the step in its record may be a position instead of its key.
         """
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):

@@ -1,4 +1,4 @@
-"""Checks that an actor's saved state is safe, that it is replayed, and that it is given up only if that is gone."""
+"""Checks that an actor's saved state is safe, and that a lost actor is replayed unless that state is gone too."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tasksprint.view.machine import Machine
 from tasksprint.view.operations import AnyOperation, Done, Reports
 from tasksprint.view.state.records import Actor, JobState
 
-# A step finds its actor's object gone about once for each fault. Without a replay, it does so in a busy loop.
+# A step reports a missing actor about once for each fault. Without a replay, it does so in a busy loop.
 STALE_REPORTS_MAX = 50
 
 
@@ -33,7 +33,7 @@ class SavedActorChecker(Checker):
             if isinstance(report, Done) and STALE in report.values:
                 self._stale[report.job, report.task] += 1
                 if self._stale[report.job, report.task] > STALE_REPORTS_MAX:
-                    self.fail(f"task {report.task} keeps finding its actor's object gone, so that is not replayed")
+                    self.fail(f"task {report.task} keeps reporting that its actor is missing, but no replay starts")
         for job in machine.running_jobs():
             for actor in job.actors.values():
                 self._check_copies(machine, job, actor)

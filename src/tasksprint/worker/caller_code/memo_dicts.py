@@ -35,7 +35,8 @@ def _memoizes(function: CodeType, name: object) -> bool:
         used = effects.parameters_behind(function, each.inputs - {each.path[0]}) - {each.path[0]}
         if each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
             key = each.arguments[-1 if each.action == ASSIGNS else 0]
-            variables = () if key[1:] else {key[0]} - reduced - {each.path[0]}  # The dict's holder depends on all.
+            # In `cls.instances[cls] = make(*args)`, this very store would make the key seem to depend on `args`.
+            variables = () if key[1:] else {key[0]} - reduced - {each.path[0]}
             stores.add((each.lines, used <= effects.parameters_behind(function, variables)))
         elif each.path[1:] and name not in each.path and used:
             return False  # That container would have the key, although the dict lacks it.

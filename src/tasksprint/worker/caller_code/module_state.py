@@ -553,7 +553,7 @@ class ModuleState:
             self._initialized[number] = layout.fields_of(value)
 
     def _skip_unsent_items(self, number: int, new: dict[Step, Any]) -> None:
-        """Correct the fields of a dict whose keys and values have positions. An unsent item stays as it is here."""
+        """Keep the worker's item, or none, for each that cannot be sent. Keys have even steps, and values odd ones."""
         for at in [step for step in new if isinstance(step, int) and step % 2 and step - 1 in new]:
             part = self._records.part(number, at)
             if new[at] is MISSING or (part is not None and part not in self._objects and self._obstacle(part)):
@@ -638,7 +638,10 @@ class ModuleState:
         return not self._obstacle(number)
 
     def _is_built(self, number: int) -> bool:
-        """Build an object unless the worker has one, and return whether that has succeeded. A failure is silent."""
+        """Build an object unless the worker has one, and return whether that has succeeded.
+
+        After a failure, the worker repeats the setup, so warnings that concern only this object are dropped.
+        """
         unsent_count, is_built = sum(map(len, self._unsent.values())), False
         with self._records.postponing() as reports, suppress(_Unavailable):
             if number not in self._objects:

@@ -149,7 +149,7 @@ class SetupFlags:
         return True
 
     def is_filled_on_first_use(self, flag: Flag) -> bool:
-        """Return whether the module's code fills a field before it reads it, and the script has had no say in that."""
+        """Return whether the module's code fills a field before it reads it, and the script has not chosen it."""
         users, route = self.users, self._route(flag)
         if users.is_among(route, users.records.uses.written) or any(users.setters_of(route, is_container=False)):
             return False
