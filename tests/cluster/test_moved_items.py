@@ -1,33 +1,86 @@
-"""A worker finds a container's connections by position, so it warns if the script has moved or replaced one."""
+"""A worker finds a module's connections by their files or positions, and warns if it may have got other ones."""
 
 import pytest
 from tests.cluster.running import script
 
-LAB = """
-import enum, os, sqlite3
-class Key(enum.Enum): A, B, C = range(3)
+LINKS = {
+    "database": """
 def link(name): return sqlite3.connect(name)
-LIST, NAMED, KEYED = [link("a"), link("b")], {"a": link("a"), "b": link("b")}, {Key.A: link("a"), Key.B: link("b")}
-SPARE = link('s')
+def name_of(link): return os.path.basename(link.execute("pragma database_list").fetchone()[2])
+""",
+    "file": """
+def link(name): return open(name, "a")
+def name_of(link): return link.name
+""",
+    "unknown": """
+def link(name): return (name for _ in range(1000))
+def name_of(link): return inspect.getgeneratorlocals(link)["name"]
+""",
+}
+LAB = """
+class Key(enum.Enum): A, B, C = range(3)
+LIST, NAMED, KEYED = [link("a"), link("b")], {"a": link("c"), "b": link("d")}, {Key.A: link("e"), Key.B: link("f")}
+SPARE, CHOSEN = link("s"), None
 def put(key, value): KEYED[key] = value
-def names():
-    links = [each for each in (*LIST, *NAMED.values(), *KEYED.values()) if each]
-    return [os.path.basename(each.execute("pragma database_list").fetchone()[2]) for each in links]
+def drop(): return LIST.pop(0)
+def switch():
+    global SPARE
+    SPARE = link(os.environ.get("NAME", "x"))
+def choose():
+    global SPARE, CHOSEN
+    SPARE, CHOSEN = NAMED["a"], NAMED["b"]
+def names(): return [name_of(each) for each in (*LIST, *NAMED.values(), *KEYED.values(), SPARE, CHOSEN) if each]
 """
 SCRIPT = """
-import lab, tasksprint
+import lab, os, tasksprint
 from lab import Key
 {}
-with tasksprint.Executor(1) as ex:
+with tasksprint.Executor(1, {}) as ex:
     ex.submit(lab.names).result()
     {}
     print(ex.submit(lab.names).result() == lab.names())
 """
 
 
-def run(folder, early="", late=""):
-    (folder / "lab.py").write_text(LAB)
-    return script(folder, SCRIPT.format(early, late))
+def run(folder, early="", late="", *, kind="database", more="", options=""):
+    (folder / "lab.py").write_text(f"import enum, inspect, os, sqlite3{LINKS[kind]}{LAB}{more}")
+    return script(folder, SCRIPT.format(early, options, late))
+
+
+@pytest.mark.parametrize("kind", ["database", "file"])
+@pytest.mark.parametrize(
+    "line",
+    ["lab.drop(); del lab.KEYED[Key.A]", "lab.LIST.reverse(); lab.choose()", "lab.LIST[:] = [lab.LIST[1], None]"],
+)
+def test_a_call_gets_the_files_that_the_script_has_moved(tmp_path, kind, line):
+    done = run(tmp_path, line, kind=kind)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "name", "file"),
+    [
+        ("lab.LIST[-1] = lab.link('x')", "LIST[1]", "x"),
+        ("lab.NAMED.update(a=lab.link('x'))", "NAMED['a']", "x"),
+        ("lab.NAMED['A'.lower()] = lab.link(':memory:')", "NAMED['a']", ":memory:"),
+        ("lab.switch()", "SPARE", "x"),
+    ],
+)
+def test_a_warning_names_the_database_that_the_script_has_opened_instead(tmp_path, line, name, file):
+    (warning,) = [each for each in run(tmp_path, line).stderr.splitlines() if "Warning" in each]
+    assert f"lab.{name} is not the same in the workers" in warning
+    assert f"{file}'. Set it in an initializer" in warning
+
+
+def test_there_is_no_warning_if_the_initializer_opens_it_too(tmp_path):
+    done = run(tmp_path, "lab.switch()", options="initializer=lab.switch")
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_a_database_that_each_import_opens_for_itself_causes_no_warning(tmp_path):
+    done = run(tmp_path, "lab.SPARE.execute('select 1')", more="SPARE = link(f'of{os.getpid()}')")
+    assert (done.stdout, done.stderr) == ("False\n", "")
 
 
 @pytest.mark.warns
@@ -36,18 +89,21 @@ def run(folder, early="", late=""):
     [
         ("lab.LIST.pop(0)", "LIST[0]"),
         ("lab.LIST.reverse()", "LIST[0]"),
-        ("lab.LIST[-1] = lab.link('c')", "LIST[1]"),
+        ("lab.LIST[:] = lab.LIST[1:]", "LIST[0]"),
+        ("lab.LIST[-1] = lab.link('x')", "LIST[1]"),
         ("del lab.KEYED[Key.A]", "KEYED[1]"),
-        ("lab.put(Key.B, lab.link('c'))", "KEYED[3]"),
-        ("key = 'a'; lab.NAMED[key] = lab.link('c')", "NAMED['a']"),
+        ("lab.put(Key.B, lab.link('x'))", "KEYED[3]"),
+        ("key = 'a'; lab.NAMED[key] = lab.link('x')", "NAMED['a']"),
     ],
 )
-def test_a_warning_names_a_connection_that_the_script_has_moved_or_replaced(tmp_path, line, name):
-    assert run(tmp_path, line).stderr.count(f"lab.{name} is not the same in the workers") == 1
+def test_a_warning_names_another_object_that_the_script_has_moved_or_replaced(tmp_path, line, name):
+    assert run(tmp_path, line, kind="unknown").stderr.count(f"lab.{name} is not the same in the workers") == 1
 
 
-def test_adding_other_items_causes_no_warning(tmp_path):
-    done = run(tmp_path, "lab.LIST.append(0); lab.put(Key.C, 0); key = 'c'; lab.NAMED[key] = 0; del lab.NAMED['b']")
+@pytest.mark.parametrize("kind", ["database", "unknown"])
+def test_adding_other_items_causes_no_warning(tmp_path, kind):
+    line = "lab.LIST.append(0); lab.put(Key.C, 0); key = 'c'; lab.NAMED[key] = 0; del lab.NAMED['b']"
+    done = run(tmp_path, line, kind=kind)
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
@@ -57,6 +113,5 @@ def test_a_connection_that_the_script_stores_under_a_further_key_arrives(tmp_pat
 
 
 def test_connections_that_are_moved_after_the_first_call_move_in_the_worker(tmp_path):
-    (tmp_path / "edit.py").write_text("import lab\ndef move(): lab.LIST.reverse(); del lab.KEYED[lab.Key.A]")
-    done = run(tmp_path, "import edit", "edit.move()")
+    done = run(tmp_path, late="lab.LIST.reverse(); del lab.KEYED[Key.A]")
     assert (done.stdout, done.stderr) == ("True\n", "")

@@ -117,7 +117,7 @@ class ModuleSnapshots:
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
         nodes = self._objects.nodes
-        opaque = ((it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE)
+        opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         hints = Hints(
             uses,
@@ -128,6 +128,7 @@ class ModuleSnapshots:
             reached={route_to(Code(*each)) for each in script.called if each[0] not in script.own_codes},
             changed_results={parts[each] for each in script.changed_among(parts.keys())},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
+            files={number: path for number, each in opaque if (path := transient.file_of(each))},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

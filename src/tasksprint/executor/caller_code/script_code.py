@@ -169,11 +169,13 @@ def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
         yield from ((id(holder), effect.path[-1]), *((id(it), None) for it in (*outer, holder)))
     if not issubclass(type(holder), dict | list):
         return
-    is_item = type(step := effect.path[-1]) is tuple
-    if effect.action != ASSIGNS or (is_item and not effect.arguments[1:]):  # With `del`, there is only a key.
+    step = effect.path[-1]
+    if effect.action != ASSIGNS or (type(step) is tuple and not effect.arguments[1:]):  # `del` has only a key.
         yield id(holder), POSITIONS
-    elif is_item:
+    elif type(step) is tuple:
         key = code.value_of(effect.arguments[-1]) if step == effects.COMPUTED_KEY else step[0]
+        if isinstance(holder, list) and type(key) is not int:  # It may be a slice.
+            yield id(holder), POSITIONS
         with suppress(Exception):  # The methods of the base classes do not fill in a missing key.
             yield id(holder), id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key))
 

@@ -28,6 +28,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
+from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
@@ -49,6 +50,7 @@ class ModuleState:
         self._own_values, self._records = own_values, own_values.records
         self._flags = SetupFlags(own_values.users)
         self.rows = MissingRows(own_values.users)
+        self._files = OpenFiles(self._records, own_values.is_local)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -295,7 +297,7 @@ class ModuleState:
         except _Unavailable:
             return
         fields: dict[int, dict[Step, Any]] = {}
-        for number in self._unlocated.pop(root, ()):
+        for number in (numbers := self._unlocated.pop(root, [])):
             record = self._records.snapshot.records[number]
             if record.parent in self._objects and number not in self._objects:
                 if record.parent not in fields:
@@ -304,7 +306,19 @@ class ModuleState:
                 is_free = id(found) not in self._numbers
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
                     self._bind(number, found)
+        self._locate_files([root, *numbers])
         self._obtain(root)
+
+    def _locate_files(self, numbers: list[int]) -> None:
+        """Find the open files and databases that the script has moved, among the fields of these records' objects."""
+        files = (it for it in numbers if it in self._records.hints.files and it not in self._applied)
+        lost = [it for it in files if it not in self._objects or self._files.differs(it, self._objects[it])]
+        holders = (it for it in numbers if lost and it in self._objects and self._records[it].kind != graph.LEAF)
+        parts = (it for number in holders for it in layout.fields_of(self._objects[number]).values())
+        free = [it for it in parts if id(it) not in self._numbers or self._numbers[id(it)] in lost]
+        for number, found in self._files.matches(lost, free):
+            self._objects.pop(self._numbers.get(id(found), -1), None)
+            self._bind(number, found)
 
     def _bind(self, number: int, value: Any) -> Any:
         if number in self._objects:
@@ -352,6 +366,8 @@ class ModuleState:
             self._deferred.append(number)
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
+        elif self._files.differs(number, self._objects[number]) and self._own_values.may_be_replaced(number):
+            self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
         elif not record.is_whole:
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]
@@ -611,6 +627,7 @@ class ModuleState:
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
             is_unchanged = record.kind == graph.OPAQUE and record.is_whole and (is_first or number not in self._objects)
+            is_unchanged &= not self._files.differs(number, own)
             if is_unchanged and own is not MISSING and layout.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, record, is_first=is_first):

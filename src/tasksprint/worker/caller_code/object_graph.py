@@ -112,6 +112,7 @@ class Hints(NamedTuple):
     reached: Collection[Route] = ()  # The functions that its running code calls, directly or through each other.
     changed_results: Collection[int] = ()  # The objects that it may change through a getter, as in `get()[key] = 1`.
     rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
+    files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

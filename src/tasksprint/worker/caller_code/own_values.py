@@ -114,8 +114,21 @@ class OwnValues:
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
         return is_own
 
+    def is_local(self) -> bool:
+        return self._environment()[1]
+
+    def may_be_replaced(self, number: int) -> bool:
+        """Return whether the script's code can explain that a record's object is not the one from its import."""
+        *route, step = self.users.route_of(number)
+        field = Difference(self.records[number].parent, tuple(route), step, None, None)
+        if not route or route[0] not in self.code.modules:
+            return False
+        is_item = any(type(each) is not str for each in field.full_route)
+        is_named = is_item and self._changes.is_within_reach(field)
+        return is_named or self._changes.is_written(field) or self._changes.may_be_changed(field)
+
     def overruled(self) -> list[Kept]:
-        return self._related.overrule(is_local=self._environment()[1])
+        return self._related.overrule(is_local=self.is_local())
 
     def _is_of_script(self, field: Difference) -> bool:
         """Return whether the script has sent a fresh import that has its value. It sends one only to remote workers."""
@@ -136,9 +149,7 @@ class OwnValues:
         from tasksprint.worker.caller_code.process_data import ProcessData
 
         if self._process_data is None:
-            self._process_data = ProcessData(
-                self._changes, partial(self._imported, None), is_local=self._environment()[1]
-            )
+            self._process_data = ProcessData(self._changes, partial(self._imported, None), is_local=self.is_local())
         return bool(self._process_data.keeps(field))
 
     def _is_explained(self, field: Difference) -> bool:
@@ -146,7 +157,7 @@ class OwnValues:
         if field.full_route in self._varying:
             return self._changes.is_named(field)
         is_called = self.users.is_among(field.top_route, self.records.uses.called)
-        is_remote = not self._environment()[1]
+        is_remote = not self.is_local()
         return is_called or is_remote or self._changes.is_named(field) or self._changes.may_be_changed(field)
 
     def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Mapping[int, Any]) -> dict[Step, Step]:
