@@ -111,11 +111,35 @@ class Store:
 store = Store()
 def ask(): return store.link.execute('select 1').fetchone()
 """
+FLAGGED = f"""
+class Store:
+ ready = False
+ @classmethod
+ def get(cls):
+  if not cls.ready:
+   cls.link = {CONNECT}
+   cls.ready = True
+  return cls.link
+def close():
+ if Store.ready: Store.link.close(); Store.ready = False
+def ask(): return Store.get().execute('select 1').fetchone()
+"""
+BY_PID = f"""
+import os
+LINK = PID = None
+def link():
+ global LINK, PID
+ if PID != os.getpid(): LINK, PID = {CONNECT}, os.getpid()
+ return LINK
+{ASK}
+"""
 IN_MODULES = {
     **{name.replace(" ", "_"): textwrap.dedent(text) for name, text in LAZY.items()},
     "closing": f"{OF_CLASS}def close():\n if Store.link: Store.link.close(); Store.link = None",
     "thread": f"T = threading.local()\ndef link():\n if not hasattr(T, 'c'): T.c = {CONNECT}\n return T.c\n{ASK}",
     "cached": CACHED,
+    "flagged": FLAGGED,
+    "by_pid": BY_PID,
 }
 
 
@@ -148,6 +172,30 @@ def test_a_module_opens_its_own_without_a_warning(tmp_path):
 )
 def test_a_warning_names_a_modules_connection_that_a_worker_would_not_open_in_the_same_way(tmp_path, more, line):
     assert ask_modules(tmp_path, {"lab": OF_CLASS + more}, line).stderr.count("of_lab.Store.link is not the same") == 1
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("more", ["open('opened', 'a').write('x')", "cls.token = os.urandom(8)"])
+def test_a_setup_that_does_more_than_open_a_connection_under_a_flag_is_not_repeated(tmp_path, more):
+    module = "import os" + FLAGGED.replace("cls.ready = True", f"cls.ready = True; {more}")
+    module += "def ask():\n with contextlib.suppress(AttributeError): Store.get()\n"
+    module += " return getattr(Store, 'token', 0) or os.path.getsize('opened')\nimport contextlib"
+    done = ask_modules(tmp_path, {"lab": module})
+    assert (done.stdout, done.stderr.count("of_lab.Store.link is not the same")) == ("[]\n", 1)
+
+
+@pytest.mark.warns
+def test_a_warning_says_that_the_script_has_discarded_the_initializers_connection(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import sqlite3{IN_MODULES['closing']}")
+    text = """
+        import lab, tasksprint
+        lab.ask()
+        with tasksprint.Executor(1, initializer=lab.ask) as ex:
+            ex.submit(lab.ask).result()
+            lab.close()
+            ex.submit(lab.ask).result()
+    """
+    assert script(tmp_path, text).stderr.count("changed lab.Store.link, which the initializer had set") == 1
 
 
 @pytest.mark.warns

@@ -59,7 +59,7 @@ class ModuleState:
         # Each gives an object the state that the imports alone have given it.
         self._rewinders: dict[int, Callable[[], object] | None] = {}
         self._unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
-        # The globals of each module as they were before the initializer, and later those that it has assigned.
+        # The fields of each object as they were before the initializer, and later those that it has assigned.
         self._initialized: dict[int, dict[Step, Any]] = {}
         self._is_initializing = False
         self._buildable: set[int] = set()
@@ -565,7 +565,7 @@ class ModuleState:
             if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
                 initializer_stores.report(self._records.describe(number) + layout.step_text(step))
         self._set(number, own, new, order=record.fields if old is None else None)
-        if record.kind == graph.ROOT and self._is_initializing:
+        if self._is_initializing and not record.is_internal:
             self._initialized[number] = layout.fields_of(value)
 
     def _skip_unsent_items(self, number: int, new: dict[Step, Any]) -> None:

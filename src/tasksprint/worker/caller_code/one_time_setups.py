@@ -57,22 +57,21 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
                     if flag == function.co_name or flag in setup.results:
                         flags.discard(flag)
                         left |= _results_left(users, fields, setup, flag)
-    others = (Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left)
-    return left.union(
-        each.step for each in others if _is_reopened(setup_flags, fields, each) or setup_flags.stays_blank(each)
-    )
+    others = [Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left]
+    links = [each for each in others if _may_be_reopened(users.records, fields, each)]
+    left.update(each.step for each in setup_flags.opened_on_first_use(links, others))
+    return left.union(each.step for each in others if each.step not in left and setup_flags.stays_blank(each))
 
 
-def _is_reopened(setup_flags: SetupFlags, fields: Fields, flag: Flag) -> bool:
-    """Return whether a value cannot be sent, as with a connection, and this worker makes its own on first use."""
-    records = setup_flags.users.records
+def _may_be_reopened(records: graph.Records, fields: Fields, flag: Flag) -> bool:
+    """Return whether a value cannot be sent, as with a connection, and a new one would be as good."""
     part = records.part(flag.number, flag.step)
     if part is None or part not in records.snapshot.records:  # The hints say nothing about a later object.
         return False
     if part in records.hints.changed_results or records[part].kind < graph.OBJECT:
         return False
     is_changed_by_reading = records[part].signature.startswith((layout.STARTED_GENERATOR, "builtins.", "_io."))
-    return not is_changed_by_reading and not fields.is_sendable(part) and setup_flags.is_filled_on_first_use(flag)
+    return not is_changed_by_reading and not fields.is_sendable(part)
 
 
 def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:

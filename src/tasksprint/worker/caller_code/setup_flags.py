@@ -63,10 +63,27 @@ class _Block(NamedTuple):
         is_plain = not function.code.co_flags & (CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR)
         return found if is_plain and needs_no_argument(found) else None
 
+    def resets(self, flag: Flag) -> bool:
+        """Return whether the block only ever makes the flag blank again, as a function that closes something does."""
+        stores = (it for code, it in self.steps() if it.action == ASSIGNS and flag.is_on(code, it.path))
+        return all(not it.arguments or it.arguments[0] in (((None,),), ((False,),)) for it in stores)
+
+    def only_assigned(self, flag: Flag, links: list[Flag]) -> list[Flag]:
+        """Return the `links` that the block assigns, or [] if repeating it could change anything else."""
+        is_compared = not any(it.action == TESTS and flag.is_on(self.function, it.path) for it in self.effects)
+        if _DATA in self.changes and not is_compared:  # In `if pid != os.getpid():`, the flag is not data.
+            return []
+        others = (each for each in self.steps() if _changed_by(*each, flag)[0] > _DATA)
+        found = [[it for it in links if each.action == ASSIGNS and it.is_on(code, each.path)] for code, each in others]
+        return [it for each in found for it in each] if all(found) else []
+
+    def steps(self) -> Iterator[tuple[Code, Effect]]:
+        return _steps(self.function, self.effects, {self.function.code})
+
     def may_overrule(self, other: Code) -> bool:
         """Return whether the block may replace an entry that other code has made in a registry."""
         entries = _entries(_steps(other, other.effects, {self.function.code}))
-        return bool(entries and entries & _entries(_steps(self.function, self.effects, set())))
+        return bool(entries and entries & _entries(self.steps()))
 
 
 class Flag(NamedTuple):
@@ -148,15 +165,27 @@ class SetupFlags:
             return False
         return True
 
-    def is_filled_on_first_use(self, flag: Flag) -> bool:
-        """Return whether the module's code fills a field before it reads it, and the script has not chosen it."""
-        users, route = self.users, self._route(flag)
-        if users.is_among(route, users.records.uses.written) or any(users.setters_of(route, is_container=False)):
-            return False
-        if transient.has_cached_property(flag.holder, flag.step):
+    def opened_on_first_use(self, links: list[Flag], flags: list[Flag]) -> Iterator[Flag]:
+        """Yield the `links` that the module's code fills before it reads them, and the `flags` that guard them."""
+        links = [each for each in links if not self._is_chosen(each)]
+        steps = {each.step for each in links}
+        yield from filter(self._guards_itself, links)
+        for flag in (each for each in flags if links and each.step not in steps):
+            blocks = list(self._blocks(flag))
+            opened = [each.only_assigned(flag, links) for each in blocks if not each.resets(flag)]
+            if opened and all(opened) and not (self._is_chosen(flag) or self._is_seen_early(flag, blocks)):
+                yield flag
+                yield from (each for each in opened[0] if not self._is_seen_early(each, blocks))
+
+    def _guards_itself(self, link: Flag) -> bool:
+        if transient.has_cached_property(link.holder, link.step):
             return True
-        blocks = list(self._blocks(flag))
-        return any(_DATA in each.changes for each in blocks) and not self._is_seen_early(flag, blocks)
+        blocks = list(self._blocks(link))
+        return any(_DATA in each.changes for each in blocks) and not self._is_seen_early(link, blocks)
+
+    def _is_chosen(self, flag: Flag) -> bool:
+        users, route = self.users, self._route(flag)
+        return users.is_among(route, users.records.uses.written) or any(users.setters_of(route, is_container=False))
 
     def revise_for(self, module: str) -> list[Flag]:
         """Decide again after an import. Reset the flags of its setups, and return those that must be copied now."""
