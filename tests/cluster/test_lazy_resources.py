@@ -259,3 +259,47 @@ def test_a_warning_names_a_connection_that_the_script_opens_and_changes_after_th
             ex.submit(lab.ask).result()
     """
     assert script(tmp_path, text).stderr.count("lab.Store.link is not the same") == 1
+
+
+CLIENT = f"""
+class Rows: pass
+class Client:
+ def __init__(self): self.link, self.options, self.last = {CONNECT}, {{}}, None
+ def limit(self, rows): self.options['limit'] = int(rows)
+ def run(self, sql): self.last = sql; self.link.execute(sql)
+ def rows(self): return Rows()
+class Service:
+ def __init__(self): self.made = None
+ @property
+ def client(self):
+  if self.made is None: self.made = Client()
+  return self.made
+service, CLIENT = Service(), None
+def client():
+ global CLIENT
+ if CLIENT is None: CLIENT = Client()
+ return CLIENT
+def set_level(level): client().level = level
+def ask(): return client().options, service.client.options
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("client().link.row_factory = sqlite3.Row", "CLIENT"),
+        ("client().limit(2)", "CLIENT"),
+        ("set_level(2)", "CLIENT"),
+        ("service.client.options['a'] = 1", "service.made"),
+    ],
+)
+def test_a_warning_names_a_client_that_the_script_has_configured_and_a_worker_opens_again(tmp_path, line, name):
+    done = ask_modules(tmp_path, {"lab": CLIENT}, f"import sqlite3; of_lab.{line}")
+    assert done.stderr.count(f"of_lab.{name} is not the same") == done.stderr.count("RuntimeWarning") == 1
+
+
+def test_using_such_a_client_and_changing_its_results_causes_no_warning(tmp_path):
+    line = "it = of_lab.client(); it.run('select 1'); rows = it.rows(); rows.a = 1; it.link.cursor().arraysize = 2"
+    done = ask_modules(tmp_path, {"lab": CLIENT}, line)
+    assert (done.stdout, done.stderr) == ("[]\n", "")

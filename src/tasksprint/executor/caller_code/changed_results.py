@@ -7,14 +7,14 @@ setup itself does to its result does not go through the getter, so it is not fou
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, MutableMapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Set
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from types import CodeType
 from typing import Any
 
-from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_output, is_user_scope, target
+from tasksprint.worker.caller_code.resolved_paths import Code, Instance, by_parameter, is_output, is_user_scope, target
 from tasksprint.worker.pickling import bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.module_locations import is_library
@@ -24,9 +24,12 @@ ENTERED_MAX = 200  # The number of functions into which such objects are followe
 RESULTS_MAX, RESULTS_PER_PATH = 2_000, 3
 
 
-def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]) -> set[int]:
-    """Return those of the `id`s in `among` whose objects, or parts of them, the `called` code may change."""
-    found, changes = set[int](), _Changes()
+def find(called: Iterable[Code], own_codes: Mapping[CodeType, tuple[Any, bool]], among: Set[int]) -> dict[int, bool]:
+    """Return those of the `id`s in `among` whose objects, or parts of them, the `called` code may change.
+
+    Each comes with whether the change is a setting, as opposed to a method call that may only use a connection.
+    """
+    found, settings, changes = set[int](), set[int](), _Changes()
 
     def ids_on(code: Code, is_own: bool, path: Path) -> Set[int]:
         if changes.is_copy(code, path):
@@ -37,11 +40,14 @@ def find(called: Iterable[Code], own_codes: Container[CodeType], among: Set[int]
 
     for code in called if among else ():
         matters = partial(ids_on, code, code.code in own_codes)
+        is_running = code.code in own_codes and own_codes[code.code][1]
         for effect in code.effects:
             with suppress(Exception):  # A proxy may raise anything when it is inspected.
                 for path in changes.made_by(code, effect, matters, counts_all=effect.action == DROPS):
-                    found |= matters(path)
-    return found
+                    found |= (ids := matters(path))
+                    if ids and changes.is_setting(code, effect, is_running=is_running):
+                        settings |= ids & changes.ids_around(code, path)
+    return {each: each in settings for each in found}
 
 
 class _Changes:
@@ -63,6 +69,11 @@ class _Changes:
             self._budget -= len(ways)
             self._resolved[key] = code, [each.objects_on(way) for each, way in ((code, path), *ways)]
         return self._resolved[key][1]
+
+    def ids_around(self, code: Code, path: Path) -> set[int]:
+        """Return the `id`s of the objects on a path if it ends at an existing one, and not at a query's result."""
+        ways = (each for each in self.objects_on(code, path) if type(each[-1]) not in (type(None), Instance, property))
+        return {id(it) for each in ways for it in each}
 
     def is_copy(self, code: Code, path: Path) -> bool:
         """Return whether a path ends at what the method `copy` of a library's object returns."""
@@ -97,6 +108,15 @@ class _Changes:
             is_for_effect = action == DROPS and (counts_all or effect.arguments) and not is_output(code, path)
             is_like_pop = issubclass(type(holder), dict | list | set | deque) and path[-1] in vars(MutableMapping)
             yield from [path[:-1]] if is_for_effect or is_like_pop else ()
+
+    def is_setting(self, code: Code, change: Effect, *, is_running: bool) -> bool:
+        """Return whether a change is an assignment by the running script, or by a setter that it gives a value."""
+        if change.action == ASSIGNS:
+            return is_running or (_is_setter(code) and effects.uses_arguments(code.code, change))
+        function, _ = target(*self._ends(code, change.path))
+        if not (is_running and change.arguments and function and is_user_scope(function.__globals__)):
+            return False
+        return _is_setter(Code(function.__code__, function.__globals__))
 
     def _parameters(self, function: Code, *, counts_all: bool) -> set[str]:
         if (key := (*function.key, *function.bound, counts_all)) in self._entered or len(self._entered) >= ENTERED_MAX:
@@ -136,6 +156,10 @@ def _may_do_more(method: Code) -> bool:
     """Return whether a method may change its object in ways that are not followed, as with `shuffle(self.rows)`."""
     has_statement = any(it.action == DROPS and not is_output(method, it.path) for it in method.effects)
     return has_statement or bool(method.code.co_freevars)  # A wrapper is a closure, as is a user of `super()`.
+
+
+def _is_setter(function: Code) -> bool:
+    return not (_may_do_more(function) or effects.returns_value(function.effects))
 
 
 def _has_cached_property(code: Code, path: Path) -> bool:

@@ -126,7 +126,7 @@ class ModuleSnapshots:
             copied,
             settings={*settings.changed()},
             reached={route_to(Code(*each)) for each in script.called if each[0] not in script.own_codes},
-            changed_results={parts[each] for each in script.changed_among(parts.keys())},
+            changed_results={parts[key]: each for key, each in script.changed_among(parts.keys()).items()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
             files={number: path for number, each in opaque if (path := transient.file_of(each))},
         )

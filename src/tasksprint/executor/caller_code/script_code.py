@@ -102,7 +102,7 @@ class ScriptCode:
                     found.update(_fields_assigned(code, each))
         return found
 
-    def changed_among(self, ids: Set[int]) -> set[int]:
+    def changed_among(self, ids: Set[int]) -> dict[int, bool]:
         return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
 
     def _called(self, count: int) -> Iterator[Code]:

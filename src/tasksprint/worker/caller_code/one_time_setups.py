@@ -104,6 +104,7 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
         if has_others or (is_cache and is_lazy and setup.results):
             warn(records, function)
         return set()
+    changers |= {it: None for it in parts.keys() - sendable.keys() if records.hints.changed_results.get(parts[it])}
     for step, each in changers.items():
         if each is None or each.code.co_name != "__init__":  # That one is probably for another instance.
             reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
