@@ -354,3 +354,26 @@ def test_data_with_an_answer_about_the_process_is_built_again_as_in_release_0_4(
     module = f"import multiprocessing\n{GLOBAL}".replace("return V", f"return V == [{question}]")
     done = run(tmp_path, {"lab": (module, "lab.get()")}, f"V = [{question}]")
     assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+STARTING = """
+V = None
+def start():
+ global V
+ V = {'a': 1}
+def stop():
+ global V
+ if V is not None: SETUP; V = None
+def get(): return V
+"""
+
+
+def test_a_function_that_resets_a_value_is_not_taken_for_its_setup(tmp_path):
+    done = run(tmp_path, {"lab": (STARTING, "lab.start()")}, REGISTERS)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_value_that_a_worker_lacks_because_a_call_may_release_it(tmp_path):
+    done = run(tmp_path, {"lab": (f"{STARTING}def restart(): stop(); start()", "lab.start()")}, REGISTERS)
+    assert done.stderr.count("of_lab.V is not the same in the workers as in the script: the script has set it") == 1

@@ -133,13 +133,28 @@ def link():
  return LINK
 {ASK}
 """
+SINGLETON = f"""
+class Store:
+ only, ready = None, False
+ def __new__(cls):
+  if cls.only is None: cls.only = super().__new__(cls)
+  return cls.only
+ def __init__(self):
+  if not Store.ready:
+   self.link = {CONNECT}
+   Store.ready = True
+def ask(): return Store().link.execute('select 1').fetchone()
+"""
 IN_MODULES = {
     **{name.replace(" ", "_"): textwrap.dedent(text) for name, text in LAZY.items()},
     "closing": f"{OF_CLASS}def close():\n if Store.link: Store.link.close(); Store.link = None",
     "thread": f"T = threading.local()\ndef link():\n if not hasattr(T, 'c'): T.c = {CONNECT}\n return T.c\n{ASK}",
     "cached": CACHED,
     "flagged": FLAGGED,
+    "configured": FLAGGED.replace("cls.ready = True", "cls.link.execute('pragma foreign_keys=1'); cls.ready = True"),
     "by_pid": BY_PID,
+    "by_pid_closing": f"{BY_PID}def close():\n if LINK: LINK.close()\ndef again(): close(); link()",
+    "singleton": SINGLETON,
 }
 
 
@@ -182,6 +197,44 @@ def test_a_setup_that_does_more_than_open_a_connection_under_a_flag_is_not_repea
     module += " return getattr(Store, 'token', 0) or os.path.getsize('opened')\nimport contextlib"
     done = ask_modules(tmp_path, {"lab": module})
     assert (done.stdout, done.stderr.count("of_lab.Store.link is not the same")) == ("[]\n", 1)
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_singleton_whose_setup_is_not_repeated(tmp_path):
+    module = SINGLETON.replace("Store.ready = True", "Store.ready = True; open('opened', 'a').close()")
+    module += "def ask(): return hasattr(Store(), 'link')"
+    assert ask_modules(tmp_path, {"lab": module}).stderr.count("of_lab.Store.only is not the same") == 1
+
+
+def test_a_singleton_that_can_be_sent_is_not_initialized_again_for_a_connection_of_its_class(tmp_path):
+    module = SINGLETON.replace(f"self.link = {CONNECT}", "self.level = 0").replace(
+        "only, ready =", "link = None\n only, ready ="
+    )
+    module += f"def link():\n if Store.link is None: Store.link = {CONNECT}\n return Store.link\n"
+    done = ask_modules(
+        tmp_path, {"lab": module + "def ask(): return link() and Store().level"}, "of_lab.Store().level = 1"
+    )
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.warns
+def test_a_call_opens_the_connection_for_its_argument_if_the_script_has_opened_the_same(tmp_path):
+    module = BY_PID.replace("link():", "link(name):").replace("os.getpid()", "name").replace("link()", "link('a')")
+    assert ask_modules(tmp_path, {"lab": module}).stdout == "[]\n"
+
+
+def test_the_initializer_opens_a_connection_under_a_flag_that_the_script_has_set(tmp_path):
+    (tmp_path / "lab.py").write_text(
+        "import sqlite3" + FLAGGED.replace("(cls)", "(cls, path='')").replace("':memory:'", "path")
+    )
+    text = """
+        import lab, tasksprint
+        lab.Store.get("a")
+        with tasksprint.Executor(1, initializer=lab.Store.get, initargs=["a"]) as ex:
+            print(ex.submit(lab.ask).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(1,)\n", "")
 
 
 @pytest.mark.warns

@@ -50,7 +50,12 @@ def run(folder, early="", late="", *, kind="database", more="", options=""):
 @pytest.mark.parametrize("kind", ["database", "file"])
 @pytest.mark.parametrize(
     "line",
-    ["lab.drop(); del lab.KEYED[Key.A]", "lab.LIST.reverse(); lab.choose()", "lab.LIST[:] = [lab.LIST[1], None]"],
+    [
+        "lab.drop(); del lab.KEYED[Key.A]",
+        "lab.LIST.reverse(); lab.choose()",
+        "lab.SPARE = lab.NAMED['b']",
+        "lab.LIST[:] = [lab.LIST[1], None]",
+    ],
 )
 def test_a_call_gets_the_files_that_the_script_has_moved(tmp_path, kind, line):
     done = run(tmp_path, line, kind=kind)
@@ -73,13 +78,31 @@ def test_a_warning_names_the_database_that_the_script_has_opened_instead(tmp_pat
     assert f"{file}'. Set it in an initializer" in warning
 
 
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("more", "line", "name"),
+    [
+        ("LIST = [link('a'), link('a')]", "lab.LIST.reverse()", "LIST[0]"),
+        ("", "lab.LIST.pop(0); lab.LIST[0].isolation_level = None", "LIST[0]"),
+        ("", "for each in lab.NAMED.values(): each.row_factory = None", "NAMED['b']"),
+        ("C = SPARE.cursor()\ndef use():\n global C\n C = LIST[0].cursor()", "lab.use()", "C"),
+    ],
+)
+def test_a_warning_says_that_a_path_is_not_enough_to_find_the_scripts_object(tmp_path, more, line, name):
+    assert run(tmp_path, line, more=more).stderr.count(f"lab.{name} is not the same in the workers") == 1
+
+
 def test_there_is_no_warning_if_the_initializer_opens_it_too(tmp_path):
     done = run(tmp_path, "lab.switch()", options="initializer=lab.switch")
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
-def test_a_database_that_each_import_opens_for_itself_causes_no_warning(tmp_path):
-    done = run(tmp_path, "lab.SPARE.execute('select 1')", more="SPARE = link(f'of{os.getpid()}')")
+@pytest.mark.parametrize(
+    ("name", "line"), [("os.getpid()", "lab.own()"), ("os.urandom(8).hex()", "lab.SPARE.commit()")]
+)
+def test_a_database_that_each_process_opens_for_itself_causes_no_warning(tmp_path, name, line):
+    more = f"def own():\n global SPARE\n SPARE = link(f'of{{{name}}}')\ndef start(): own()\nstart()"
+    done = run(tmp_path, line, more=more)
     assert (done.stdout, done.stderr) == ("False\n", "")
 
 
@@ -113,5 +136,6 @@ def test_a_connection_that_the_script_stores_under_a_further_key_arrives(tmp_pat
 
 
 def test_connections_that_are_moved_after_the_first_call_move_in_the_worker(tmp_path):
-    done = run(tmp_path, late="lab.LIST.reverse(); del lab.KEYED[Key.A]")
+    (tmp_path / "edit.py").write_text("import lab\ndef move(): lab.LIST.reverse(); del lab.KEYED[lab.Key.A]")
+    done = run(tmp_path, "import edit", "edit.move()")
     assert (done.stdout, done.stderr) == ("True\n", "")

@@ -24,7 +24,7 @@ from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, transient, trial_copies
+from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
@@ -297,10 +297,9 @@ class ModuleObjects:
     def _may_be_changed(self, node: NumberedObject) -> bool:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""
         fields: list[tuple[int, Any]] = [(id(node.value), None)]
-        is_found_by_path = transient.file_of(node.value) not in ("", transient.IN_MEMORY)
         while parent := self.nodes.get(node.parent):
             fields += (id(parent.value), node.step), (id(parent.value), id(node.value))
-            if type(node.step) is int and not is_found_by_path:  # A worker finds such an item by its position.
+            if type(node.step) is int:  # A worker finds such an item by its position.
                 fields.append((id(parent.value), POSITIONS))
             node = parent
         return not self.script.assigned_fields.isdisjoint(fields)

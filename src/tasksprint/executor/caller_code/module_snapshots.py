@@ -128,7 +128,7 @@ class ModuleSnapshots:
             reached={route_to(Code(*each)) for each in script.called if each[0] not in script.own_codes},
             changed_results={parts[key]: each for key, each in script.changed_among(parts.keys()).items()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
-            files={number: path for number, each in opaque if (path := transient.file_of(each))},
+            files={number: path for number, each in opaque if (path := self._file_of(each))},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -140,6 +140,11 @@ class ModuleSnapshots:
             hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))
         data = pickle.dumps(snapshot, blobs.PROTOCOL) + pickle.dumps(tuple(hints), blobs.PROTOCOL)
         return data, self._uploads_of(records.values())
+
+    def _file_of(self, handle: Any) -> str:
+        """Return the path by which a worker finds an object, or "" if it would lack an attribute of the script's."""
+        path = transient.file_of(handle)
+        return path if path and (id(handle), None) not in self.script.assigned_fields else ""
 
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():

@@ -25,7 +25,7 @@ from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import global_at
+from tasksprint.worker.pickling.layout import CONTAINER_ITEMS, global_at, length, objects_in
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
@@ -164,12 +164,15 @@ class ScriptCode:
 
 
 def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
-    *outer, holder, _ = code.objects_on(effect.path)
+    (*outer, holder, _), step = code.objects_on(effect.path), effect.path[-1]
     if effect.action == ASSIGNS:
-        yield from ((id(holder), effect.path[-1]), *((id(it), None) for it in (*outer, holder)))
+        yield from ((id(holder), step), *((id(it), None) for it in (*outer, holder)))
+        if holder is None and effect.path[1:]:  # In `for link in LINKS: link.autocommit = True`, it may be any item.
+            found = code.objects_on(code.without_aliases(effect.path))
+            items = (it for each in found if 0 < length(each) <= CONTAINER_ITEMS for it in objects_in(each))
+            yield from ((id(it), None) for it in items if hasattr(type(it), str(step)))
     if not issubclass(type(holder), dict | list):
         return
-    step = effect.path[-1]
     if effect.action != ASSIGNS or (type(step) is tuple and not effect.arguments[1:]):  # `del` has only a key.
         yield id(holder), POSITIONS
     elif type(step) is tuple:

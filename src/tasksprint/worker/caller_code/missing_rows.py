@@ -44,6 +44,6 @@ class MissingRows:
 
 def _version(link: Any) -> object:
     with suppress(Exception):  # It may be closed, or belong to another thread.
-        if transient.file_of(link) == transient.IN_MEMORY:
+        if transient.database_files(link)[:1] == [""]:
             return link.total_changes, link.execute("PRAGMA schema_version").fetchone()
     return None

@@ -50,7 +50,7 @@ class ModuleState:
         self._own_values, self._records = own_values, own_values.records
         self._flags = SetupFlags(own_values.users)
         self.rows = MissingRows(own_values.users)
-        self._files = OpenFiles(self._records, own_values.is_local)
+        self._files = OpenFiles(own_values.changes, own_values.is_local)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -366,9 +366,9 @@ class ModuleState:
             self._deferred.append(number)
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
-        elif self._files.differs(number, self._objects[number]) and self._own_values.may_be_replaced(number):
+        elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
-        elif not record.is_whole:
+        elif not (record.is_whole or number in self._files.moved):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]
 
@@ -563,7 +563,8 @@ class ModuleState:
                 new[step] = MISSING
         for step in new.keys() & self._initialized.get(number, ()) if old is not None else ():
             if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
-                initializer_stores.report(self._records.describe(number) + layout.step_text(step))
+                field = "" if isinstance(step, int) else layout.step_text(step)  # All items are sent together.
+                initializer_stores.report(self._records.describe(number) + field)
         self._set(number, own, new, order=record.fields if old is None else None)
         if self._is_initializing and not record.is_internal:
             self._initialized[number] = layout.fields_of(value)

@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Iterator
 from types import CodeType
 from typing import Any, NamedTuple
 
+from tasksprint.worker.caller_code import lazy_connections, owners
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_effects import Setup, is_module
@@ -41,37 +41,37 @@ class Fields(NamedTuple):
 
 def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     """Return the fields that a setup has filled in the script, and will fill in this worker."""
-    users, left, (number, holder, own, *_) = setup_flags.users, set[Step](), fields
-    flags = {step for step in fields.changed if _has_run(users.records, number, own, step)}
-    if len(keys := {step for step in flags if type(step) is not str}) > NEW_KEYS_MAX:
-        flags -= keys
+    users, (number, holder, own, *_) = setup_flags.users, fields
+    steps = {step for step in fields.changed if _has_run(users.records, number, own, step)}
+    if len(keys := {step for step in steps if type(step) is not str}) > NEW_KEYS_MAX:
+        steps -= keys
+    left, tested, filled = set[Step](), set[Step](), set[Step]()
+    for flag, setup in _plain_setups(users, fields, steps):
+        tested.add(flag)
+        left |= _results_left(users, fields, setup, flag)
+        filled.update(setup.results if setup.fills(flag) else ())
+    flags = [Flag(number, holder, step, own.get(step, MISSING)) for step in steps - (filled & (left | tested))]
+    reopened = lazy_connections.left_blank(setup_flags, flags, fields.is_sendable)
+    # Release 0.4 also leaves a field blank after `if link is not None: link.close()`, and programs may rely on that.
+    for step in (left & tested) - filled - reopened:
+        users.records.report(number, step, "the script has set it, and a worker starts without it")
+    left |= reopened
+    return left.union(it.step for it in flags if it.step not in left | tested and setup_flags.stays_blank(it))
+
+
+def _plain_setups(users: FieldUsers, fields: Fields, flags: set[Step]) -> Iterator[tuple[str, Setup]]:
+    """Yield the blocks that test and change one of the flags, if that is a global or an attribute of `self`."""
+    holder, own = fields.holder, fields.own
     module = holder.__name__ if is_module(holder) else type(holder).__module__
     # Release 0.4 copies whatever changes after the first call, so only `setup_flags` may repeat a late setup.
-    is_plain = not fields.is_late and users.records[number].kind in (graph.ROOT, graph.OBJECT)
-    if flags and is_plain and module in users.code.modules:
-        plain = {step for step in flags if step in own and type(own[step]) is not set}
-        for function in users.code.functions(module):
-            for flag, body in _guarded(function, plain, of_module=is_module(holder)):
-                if flag != function.co_name or callable(own[flag]):
-                    setup = Setup(holder, Code(function, vars(sys.modules[module])), body)
-                    if flag == function.co_name or flag in setup.results:
-                        flags.discard(flag)
-                        left |= _results_left(users, fields, setup, flag)
-    others = [Flag(number, holder, step, own.get(step, MISSING)) for step in flags - left]
-    links = [each for each in others if _may_be_reopened(users.records, fields, each)]
-    left.update(each.step for each in setup_flags.opened_on_first_use(links, others))
-    return left.union(each.step for each in others if each.step not in left and setup_flags.stays_blank(each))
-
-
-def _may_be_reopened(records: graph.Records, fields: Fields, flag: Flag) -> bool:
-    """Return whether a value cannot be sent, as with a connection, and a new one would be as good."""
-    part = records.part(flag.number, flag.step)
-    if part is None or part not in records.snapshot.records:  # The hints say nothing about a later object.
-        return False
-    if part in records.hints.changed_results or records[part].kind < graph.OBJECT:
-        return False
-    is_changed_by_reading = records[part].signature.startswith((layout.STARTED_GENERATOR, "builtins.", "_io."))
-    return not is_changed_by_reading and not fields.is_sendable(part)
+    is_plain = not fields.is_late and users.records[fields.number].kind in (graph.ROOT, graph.OBJECT)
+    plain = {step for step in flags if step in own and type(own[step]) is not set}
+    for function in users.code.functions(module) if plain and is_plain and module in users.code.modules else ():
+        for flag, body in _guarded(function, plain, of_module=is_module(holder)):
+            if flag != function.co_name or callable(own[flag]):
+                setup = Setup(holder, Code(function, vars(sys.modules[module])), body)
+                if flag == function.co_name or flag in setup.results:
+                    yield flag, setup
 
 
 def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:
@@ -101,7 +101,7 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
             return set()
     is_lazy = effects.returns_value(function.effects) or users.is_used(owners.route_to(function))
     if not is_lazy or _depends_on_script(users, fields.number, setup):
-        if has_others or (is_cache and is_lazy and setup.results):
+        if setup.fills(flag) and (has_others or (is_cache and is_lazy and setup.results)):
             warn(records, function)
         return set()
     changers |= {it: None for it in parts.keys() - sendable.keys() if records.hints.changed_results.get(parts[it])}

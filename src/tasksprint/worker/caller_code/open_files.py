@@ -3,29 +3,50 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from tasksprint.worker.caller_code.object_graph import Records
+from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
+from tasksprint.worker.pickling.layout import signature
 from tasksprint.worker.pickling.transient import file_of
 
 
 class OpenFiles:
-    def __init__(self, records: Records, is_local: Callable[[], bool]) -> None:
-        self._records, self._is_local = records, is_local
+    def __init__(self, changes: PossibleChanges, is_local: Callable[[], bool]) -> None:
+        self._changes, self._records, self._is_local = changes, changes.records, is_local
+        self.moved = set[int]()  # The records for which exactly one object elsewhere has had the right file.
 
     def differs(self, number: int, own: Any) -> bool:
         """Return whether a worker's object is known to have another file than the script's."""
         wanted = self._records.hints.files.get(number, "")
-        return bool(wanted and (found := file_of(own)) and self._name(found) != self._name(wanted))
+        if not (wanted and (found := file_of(own))):
+            return False
+        # A name with the process id is meant to be different in each process.
+        pattern = "[0-9]+".join(map(re.escape, self._name(found).split(str(os.getpid()))))
+        return not re.fullmatch(pattern, self._name(wanted))
+
+    def is_replaced(self, number: int, own: Any) -> bool:
+        """Return whether the file differs, and the script's code can be the reason. Each import may make up a name."""
+        changes, record = self._changes, self._records[number]
+        if not self.differs(number, own) or (route := changes.users.route_of(number))[0] not in changes.code.modules:
+            return False
+        field = Difference(record.parent, route[:-1], record.step, own, record)
+        is_item = any(type(each) is not str for each in route)
+        is_named = is_item and changes.is_within_reach(field)
+        return is_named or changes.is_written(field) or changes.may_assign(route, visibly=True)
 
     def matches(self, numbers: Iterable[int], candidates: Iterable[Any]) -> Iterator[tuple[int, Any]]:
         """Pair records with those of a worker's objects that have their files. Each object is used at most once."""
-        found: dict[str, dict[int, Any]] = {}
+        found: dict[tuple[str, str], dict[int, Any]] = {}
         for each in candidates:
-            found.setdefault(self._name(file_of(each)), {})[id(each)] = each
+            if path := file_of(each):
+                found.setdefault((signature(each), self._name(path)), {})[id(each)] = each
+        unique = {key for key, objects in found.items() if len(objects) == 1}
         for number in numbers:
-            if objects := found.get(self._name(self._records.hints.files[number])):
+            key = self._records[number].signature, self._name(self._records.hints.files[number])
+            if objects := found.get(key):
+                self.moved.update([number] if key in unique else ())
                 yield number, objects.pop(next(iter(objects)))
 
     def _name(self, path: str) -> str:

@@ -59,8 +59,8 @@ class OwnValues:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
-        self._related, self._changes = RelatedValues(code), PossibleChanges(records, code)
-        self.users = self._changes.users
+        self._related, self.changes = RelatedValues(code), PossibleChanges(records, code)
+        self.users = self.changes.users
         self._of_script: set[Route] = set()  # The globals that have got a value from the script's machine.
         self._queries: Any = None
         self._process_data: Any = None
@@ -84,7 +84,7 @@ class OwnValues:
         if field.route[0] not in self.code.modules:
             return False
         route, related = field.full_route, self._related
-        if self._changes.is_written(field) or related.is_overruled(route):
+        if self.changes.is_written(field) or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):
             related.note_name(route, Kept(holder, step, own, other))
@@ -117,16 +117,6 @@ class OwnValues:
     def is_local(self) -> bool:
         return self._environment()[1]
 
-    def may_be_replaced(self, number: int) -> bool:
-        """Return whether the script's code can explain that a record's object is not the one from its import."""
-        *route, step = self.users.route_of(number)
-        field = Difference(self.records[number].parent, tuple(route), step, None, None)
-        if not route or route[0] not in self.code.modules:
-            return False
-        is_item = any(type(each) is not str for each in field.full_route)
-        is_named = is_item and self._changes.is_within_reach(field)
-        return is_named or self._changes.is_written(field) or self._changes.may_be_changed(field)
-
     def overruled(self) -> list[Kept]:
         return self._related.overrule(is_local=self.is_local())
 
@@ -149,16 +139,16 @@ class OwnValues:
         from tasksprint.worker.caller_code.process_data import ProcessData
 
         if self._process_data is None:
-            self._process_data = ProcessData(self._changes, partial(self._imported, None), is_local=self.is_local())
+            self._process_data = ProcessData(self.changes, partial(self._imported, None), is_local=self.is_local())
         return bool(self._process_data.keeps(field))
 
     def _is_explained(self, field: Difference) -> bool:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
         if field.full_route in self._varying:
-            return self._changes.is_named(field)
+            return self.changes.is_named(field)
         is_called = self.users.is_among(field.top_route, self.records.uses.called)
         is_remote = not self.is_local()
-        return is_called or is_remote or self._changes.is_named(field) or self._changes.may_be_changed(field)
+        return is_called or is_remote or self.changes.is_named(field) or self.changes.may_be_changed(field)
 
     def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Mapping[int, Any]) -> dict[Step, Step]:
         """Return the worker's key for each key of a dict that is a `hash`, the `id` of an object, or a name."""
@@ -189,7 +179,7 @@ class OwnValues:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
         route, kind = field.full_route, type(field.own)
         is_constant = len(route) == 2 and kind is type(field.other) and not layout.has_identity(kind)
-        is_computed = is_constant and self._related.follows_from_kept(route) and not self._changes.may_be_changed(field)
+        is_computed = is_constant and self._related.follows_from_kept(route) and not self.changes.may_be_changed(field)
         if follows := is_computed or self._related.is_renamed(field.own, field.other):
             self._varying.add(route)
         return follows
@@ -200,7 +190,7 @@ class OwnValues:
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
         is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
-        is_blank = own is layout.MISSING or (own is None and self._changes.may_assign(field.full_route))
+        is_blank = own is layout.MISSING or (own is None and self.changes.may_assign(field.full_route))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
         if is_local and not is_unaltered and self._exists_by_variables(field, variables):
@@ -229,19 +219,19 @@ class OwnValues:
             return (is_local or not is_unchanged) and self._is_of_process(field, is_local=is_local)
         if not (is_local or is_asked):  # A library may have read a variable that the Executor sets.
             is_of_variable = not is_unaltered and _field(self._imported(variables), route, step) != present
-            return is_of_variable and (not self._changes.may_be_changed(field) if there is None else is_unchanged)
+            return is_of_variable and (not self.changes.may_be_changed(field) if there is None else is_unchanged)
         if there is not None:
             return is_unchanged and self._is_of_machine(field)
         # A script of release 0.4 does not say which globals it deletes.
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
-        return not self._changes.may_be_changed(field) and (is_added or not self._changes.is_within_reach(field))
+        return not self.changes.may_be_changed(field) and (is_added or not self.changes.is_within_reach(field))
 
     def _may_be_timestamp(self, field: Difference) -> bool:
         """Return whether a text has the digits of a time, and no code or program of the script can explain it."""
         hints, own = self.records.hints, field.own
         has_digits = issubclass(type(own), str | PurePath) and sum(map(str.isdigit, str(own))) >= _TIME_DIGITS
         is_exposed = len(field.route) > 1 and self.users.is_among(field.top_route, self.records.uses.exposed)
-        return has_digits and not (is_exposed or self._changes.may_be_changed(field) or graph.REFUSED in hints.imported)
+        return has_digits and not (is_exposed or self.changes.may_be_changed(field) or graph.REFUSED in hints.imported)
 
     def _is_computed_path(self, value: Any) -> bool:
         """Return whether a value is an absolute path that no module spells out, and so is rarely valid elsewhere."""
@@ -251,14 +241,14 @@ class OwnValues:
     def _exists_by_variables(self, field: Difference, variables: Mapping[str, str]) -> bool:
         """Return whether only one side has a field because of `environment=`, even if its value varies."""
         has_field = field.own is not layout.MISSING, field.other is not layout.MISSING
-        if all(has_field) or self._changes.may_be_changed(field) or self._changes.is_named(field):
+        if all(has_field) or self.changes.may_be_changed(field) or self.changes.is_named(field):
             return False
         found = (self._imported(each).get(field.route) for each in (None, variables))
         return all(it is not None and (field.step in it) == has for it, has in zip(found, has_field, strict=True))
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        is_large, changes = may_be_address(field.own), self._changes
+        is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
@@ -268,7 +258,7 @@ class OwnValues:
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
         uses, top, own, other = self.records.uses, field.top_route, field.own, field.other
-        may_be_changed, is_named = self._changes.may_be_changed(field), self._changes.is_named(field)
+        may_be_changed, is_named = self.changes.may_be_changed(field), self.changes.is_named(field)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if any(map(self._process_data.yields, inputs_of(field.top_route))):  # It has the script's seed.
                 return False
@@ -284,7 +274,7 @@ class OwnValues:
         # An `itertools.count` is treated like a number, because workers with the same one would make the same ids.
         if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
             return False
-        if not (may_be_changed or self._changes.is_within_reach(field)):
+        if not (may_be_changed or self.changes.is_within_reach(field)):
             return True
         if is_named or str(other) in command_line_values():
             return False
@@ -294,8 +284,8 @@ class OwnValues:
             return False
         is_used = self.users.is_used(field.full_route if isinstance(field.step, str) else top)
         is_computed = field.top in self.records.hints.computed
-        is_computed |= may_be_changed and self._changes.may_compute_name(field)
-        is_loaded = self.users.is_among(top, uses.called) and self._changes.has_setattr(field)
+        is_computed |= may_be_changed and self.changes.may_compute_name(field)
+        is_loaded = self.users.is_among(top, uses.called) and self.changes.has_setattr(field)
         if is_loaded or (is_used and is_computed):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")

@@ -108,24 +108,26 @@ class PossibleChanges:
             return True
         # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
         return any(
-            not code.co_flags & CO_VARKEYWORDS or code.co_name in computed
-            for code, effect in self._assigning(field.full_route)
+            not each.code.co_flags & CO_VARKEYWORDS or each.code.co_name in computed
+            for each, effect in self._assigning(field.full_route)
             if effect.may_compute_name
         ) or self.code.is_used_by_a_function("setattr")
 
-    def may_assign(self, route: Route, *, by_name: bool = False) -> bool:
+    def may_assign(self, route: Route, *, by_name: bool = False, visibly: bool = False) -> bool:
+        """Return whether a function may assign a field. With `visibly`, the script's running code must call it."""
         is_stored = any(self.users.is_among(each, self.records.uses.stored) for each in (route, route[:2]))
-        return is_stored or any(self._assigning(route, by_name=by_name))
+        functions = (each for each, _ in self._assigning(route, by_name=by_name))
+        return is_stored or any(not visibly or self.users.is_reached(each) for each in functions)
 
     def may_assign_in(self, top: Route) -> bool:
         """Return whether a function may rebind a global, or call a method of it or assign a computed key in it."""
         return self.may_assign((*top, effects.COMPUTED_KEY))
 
-    def _assigning(self, route: Route, *, by_name: bool = False) -> Iterator[tuple[CodeType, effects.Effect]]:
+    def _assigning(self, route: Route, *, by_name: bool = False) -> Iterator[tuple[Code, effects.Effect]]:
         """Yield the functions in use, other than special methods, that may assign a field, and how."""
         words = route[1], effects.name_of(route[-1]), "globals"
         return (
-            (each.code, effect)
+            (each, effect)
             for each in (it for word in words for it in self.users.functions_with(word))
             if each.scope["__name__"] in sys.modules
             if not (each.code.co_name.endswith("__") and each.code.co_qualname != each.code.co_name)

@@ -17,6 +17,7 @@ from typing import Any
 from tasksprint.worker.caller_code.resolved_paths import Code, is_output
 from tasksprint.worker.pickling import bytecode, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, CONTAINER_METHODS, DROPS, IMPORTS, Effect
+from tasksprint.worker.pickling.layout import follow
 
 
 class Setup:
@@ -24,6 +25,7 @@ class Setup:
 
     def __init__(self, holder: Any, function: Code, body: list[Effect]) -> None:
         self.results: set[str] = set()  # The fields that they assign or fill.
+        self._assigned: set[tuple[str, bool]] = set()  # Those that they assign, and whether the value is blank.
         self.result_calls: set[tuple[str, Any]] = set()  # The unknown methods that they call on one for an effect.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
         self.library_calls: list[tuple[Code, Effect]] = []  # Those whose results they use.
@@ -33,6 +35,14 @@ class Setup:
         self.has_effects = False  # Whether they do anything else.
         self.holder, self.function, self.body, self.entered = holder, function, body, {function.code}
         self._read(function, body, is_of_holder=True)
+
+    def fills(self, flag: str) -> bool:
+        """Return whether the statements may set a flag, unlike `if link is not None: link.close(); link = None`."""
+        blank = follow(self.holder, [flag])
+        if (flag, False) in self._assigned or not (blank is None or blank is False):
+            return True
+        first_call = next((each.path for each in self.body if each.action == DROPS), ())  # It may assign the flag.
+        return (flag, True) not in self._assigned and flag not in first_call
 
     def has_query(self, *, of_machine: bool = True, is_for_data: bool = True) -> bool:
         from tasksprint.worker.caller_code.machine_queries import is_query_on_first_use
@@ -80,6 +90,7 @@ class Setup:
                 is_field = len(path) > 1 and (path[0] in instance or (is_global and not is_module(scope.get(path[0]))))
                 names = [path[path[0] in instance]] if is_field or is_rebound else []
                 self.results.update(names)
+                self._assigned.update((it, effect.is_reset) for it in names if (action, path[-1]) == (ASSIGNS, it))
                 self.result_calls.update((it, path[-1]) for it in names if action == DROPS and owner is None)
                 depth = len(path) - isinstance(path[-1], tuple)
                 is_plain = depth < 3 if action == ASSIGNS else isinstance(owner, dict | list | set | deque | None)

@@ -40,7 +40,7 @@ from tasksprint.worker.settings import REGISTRIES
 _NOTHING, _OUTPUT, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(7)
 
 
-class _Block(NamedTuple):
+class Block(NamedTuple):
     """The part of a function that starts with the test of a flag, and sets it."""
 
     function: Code
@@ -63,19 +63,15 @@ class _Block(NamedTuple):
         is_plain = not function.code.co_flags & (CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR)
         return found if is_plain and needs_no_argument(found) else None
 
-    def resets(self, flag: Flag) -> bool:
-        """Return whether the block only ever makes the flag blank again, as a function that closes something does."""
-        stores = (it for code, it in self.steps() if it.action == ASSIGNS and flag.is_on(code, it.path))
-        return all(not it.arguments or it.arguments[0] in (((None,),), ((False,),)) for it in stores)
+    def fills(self, flag: Flag) -> bool:
+        """Return whether the block assigns a field, other than to reset it as a function that closes something does."""
+        return any(it.action == ASSIGNS and not it.is_reset and flag.is_on(code, it.path) for code, it in self.steps())
 
-    def only_assigned(self, flag: Flag, links: list[Flag]) -> list[Flag]:
-        """Return the `links` that the block assigns, or [] if repeating it could change anything else."""
+    def other_changes(self, flag: Flag) -> list[tuple[Code, Effect]]:
+        """Return what the block changes apart from its flag. If the flag holds data, its assignment is included."""
         is_compared = not any(it.action == TESTS and flag.is_on(self.function, it.path) for it in self.effects)
-        if _DATA in self.changes and not is_compared:  # In `if pid != os.getpid():`, the flag is not data.
-            return []
-        others = (each for each in self.steps() if _changed_by(*each, flag)[0] > _DATA)
-        found = [[it for it in links if each.action == ASSIGNS and it.is_on(code, each.path)] for code, each in others]
-        return [it for each in found for it in each] if all(found) else []
+        first = _REGISTRY if is_compared else _DATA  # In `if pid != os.getpid():`, the flag is not data.
+        return [each for each in self.steps() if _changed_by(*each, flag)[0] >= first]
 
     def steps(self) -> Iterator[tuple[Code, Effect]]:
         return _steps(self.function, self.effects, {self.function.code})
@@ -165,27 +161,13 @@ class SetupFlags:
             return False
         return True
 
-    def opened_on_first_use(self, links: list[Flag], flags: list[Flag]) -> Iterator[Flag]:
-        """Yield the `links` that the module's code fills before it reads them, and the `flags` that guard them."""
-        links = [each for each in links if not self._is_chosen(each)]
-        steps = {each.step for each in links}
-        yield from filter(self._guards_itself, links)
-        for flag in (each for each in flags if links and each.step not in steps):
-            blocks = list(self._blocks(flag))
-            opened = [each.only_assigned(flag, links) for each in blocks if not each.resets(flag)]
-            if opened and all(opened) and not (self._is_chosen(flag) or self._is_seen_early(flag, blocks)):
-                yield flag
-                yield from (each for each in opened[0] if not self._is_seen_early(each, blocks))
+    def is_chosen(self, flag: Flag, setups: list[Block]) -> bool:
+        """Return whether the script assigns a field, or calls a setter for it other than the setups."""
+        return self.users.is_among(self._route(flag), self.users.records.uses.written) or self._has_setter(flag, setups)
 
-    def _guards_itself(self, link: Flag) -> bool:
-        if transient.has_cached_property(link.holder, link.step):
-            return True
-        blocks = list(self._blocks(link))
-        return any(_DATA in each.changes for each in blocks) and not self._is_seen_early(link, blocks)
-
-    def _is_chosen(self, flag: Flag) -> bool:
-        users, route = self.users, self._route(flag)
-        return users.is_among(route, users.records.uses.written) or any(users.setters_of(route, is_container=False))
+    def _has_setter(self, flag: Flag, setups: list[Block]) -> bool:
+        setters = {each.code for each in self.users.setters_of(self._route(flag), is_container=flag.is_container)}
+        return bool(setters.difference(*(each.entered for each in setups)))
 
     def revise_for(self, module: str) -> list[Flag]:
         """Decide again after an import. Reset the flags of its setups, and return those that must be copied now."""
@@ -210,14 +192,13 @@ class SetupFlags:
         done = [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
         return done + [it for it in self._blank if it.is_blank and not self._repeatable(it)]
 
-    def _repeatable(self, flag: Flag) -> list[_Block]:
+    def _repeatable(self, flag: Flag) -> list[Block]:
         """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""
-        users, blocks = self.users, list(self._blocks(flag))
+        users, blocks = self.users, list(self.blocks(flag))
         lacking = [each for each in blocks if each.changes.keys() & {_REGISTRY, _DATABASE}]
-        if not lacking or users.is_among(route := self._route(flag), users.records.uses.written):
+        if not lacking or users.is_among(self._route(flag), users.records.uses.written):
             return []
-        setters = {each.code for each in users.setters_of(route, is_container=flag.is_container)}
-        has_setter = bool(setters.difference(*(each.entered for each in blocks)))
+        has_setter = self._has_setter(flag, blocks)
         if has_setter and not any(users.is_reached(each.function) for each in blocks):
             return []
         is_mixed = any(
@@ -232,12 +213,12 @@ class SetupFlags:
             return []
         return blocks
 
-    def _can_wait(self, flag: Flag, blocks: list[_Block]) -> bool:
-        if is_seen := self._is_seen_early(flag, blocks):
+    def _can_wait(self, flag: Flag, blocks: list[Block]) -> bool:
+        if is_seen := self.is_seen_early(flag, blocks):
             warn(self.users.records, blocks[0].function)
         return not is_seen
 
-    def _is_seen_early(self, flag: Flag, blocks: list[_Block]) -> bool:
+    def is_seen_early(self, flag: Flag, blocks: list[Block]) -> bool:
         """Return whether the script uses a flag, or a function may read it before a setup has run."""
         users, uses, route = self.users, self.users.records.uses, self._route(flag)
         whole = route[:-1] if flag.is_in_data else route
@@ -247,11 +228,11 @@ class SetupFlags:
         is_used = users.is_among(whole, names) or (type(flag.step) is str and users.is_among(route, names))
         return is_used or any(_reads_early(it, flag, blocks) for it in readers)
 
-    def _blocks(self, flag: Flag) -> Iterator[_Block]:
+    def blocks(self, flag: Flag) -> Iterator[Block]:
         for code in self._functions_with(flag.step):
             lines = {each.lines.start for each in code.effects if flag.is_read_by(code, each)}
             for line in lines.intersection(each.lines.start for each in code.effects if each.action == TESTS):
-                block = _Block(code, effects.guarded_at(code.code, line), {}, {code.code})
+                block = Block(code, effects.guarded_at(code.code, line), {}, {code.code})
                 for kind, target in (_changed_by(*each, flag) for each in _steps(code, block.effects, block.entered)):
                     block.changes.setdefault(kind, set()).add(target)
                 if block.changes.keys() & {_FLAG, _DATA}:
@@ -264,7 +245,7 @@ class SetupFlags:
         return (it for it in self.users.functions_with(effects.name_of(step)) if it.scope["__name__"] in sys.modules)
 
 
-def _reads_early(code: Code, flag: Flag, blocks: list[_Block]) -> bool:
+def _reads_early(code: Code, flag: Flag, blocks: list[Block]) -> bool:
     """Return whether a function may read a flag before it has run or called one of its setups."""
     own = (each.effects for each in blocks if each.function.code == code.code)
     lines, is_conditional = {it.lines.start for each in own for it in each}, False

@@ -39,6 +39,11 @@ class Effect(NamedTuple):
         return self.action in (DROPS, DECORATES)
 
     @property
+    def is_reset(self) -> bool:
+        """For an assignment, whether it stores None or False, or is a `del`."""
+        return not self.arguments or self.arguments[0] in (((None,),), ((False,),))
+
+    @property
     def may_compute_name(self) -> bool:
         """Whether this is like `setattr(a, name, b)`, `a.update(values)` or `configure(**values)`."""
         if self.action != DROPS:

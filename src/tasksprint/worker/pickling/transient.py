@@ -20,7 +20,6 @@ from typing import Any
 
 from tasksprint.worker.pickling.module_locations import is_library
 
-IN_MEMORY = ":memory:"
 ROWS_MAX = 10_000  # The number of rows of a database that are compared.
 # Every type of these modules is a lock or a handle.
 HANDLE_MODULES = frozenset(
@@ -103,16 +102,18 @@ def state_of_handle(handle: Any) -> object:
 
 def rows_in_memory(handle: Any) -> int:
     """Return the number of tables and rows, up to `ROWS_MAX`, if this is a SQLite database in memory."""
-    state = state_of_handle(handle) if file_of(handle) == IN_MEMORY else None
+    state = state_of_handle(handle) if database_files(handle)[:1] == [""] else None
     return len(state) if type(state) is list else 0
 
 
 def file_of(handle: Any) -> str:
-    """Return the path of an open file or SQLite database, `IN_MEMORY` for a database without one, or ""."""
+    """Return the path of an open file or of a SQLite connection's or cursor's database, ":memory:", or ""."""
     with suppress(Exception):
         if issubclass(type(handle), io.IOBase):
             return "" if handle.closed else os.fsdecode(handle.name)
-    return next((each or IN_MEMORY for each in database_files(handle)), "")
+        if issubclass(type(handle), getattr(sys.modules.get("sqlite3"), "Cursor", ())):
+            handle = handle.connection
+    return next((each or ":memory:" for each in database_files(handle)), "")
 
 
 def database_files(handle: Any) -> list[str]:
