@@ -154,7 +154,6 @@ IN_MODULES = {
     "configured": FLAGGED.replace("cls.ready = True", "cls.link.execute('pragma foreign_keys=1'); cls.ready = True"),
     "by_pid": BY_PID,
     "by_pid_closing": f"{BY_PID}def close():\n if LINK: LINK.close()\ndef again(): close(); link()",
-    "singleton": SINGLETON,
 }
 
 
@@ -200,10 +199,11 @@ def test_a_setup_that_does_more_than_open_a_connection_under_a_flag_is_not_repea
 
 
 @pytest.mark.warns
-def test_a_warning_names_a_singleton_whose_setup_is_not_repeated(tmp_path):
-    module = SINGLETON.replace("Store.ready = True", "Store.ready = True; open('opened', 'a').close()")
-    module += "def ask(): return hasattr(Store(), 'link')"
-    assert ask_modules(tmp_path, {"lab": module}).stderr.count("of_lab.Store.only is not the same") == 1
+@pytest.mark.parametrize(("more", "failed"), [("", []), ("open('opened', 'a').close()", ["of_lab"])])
+def test_a_worker_makes_its_own_singleton_with_a_warning_but_repeats_no_other_effect(tmp_path, more, failed):
+    module = SINGLETON.replace("Store.ready = True", f"Store.ready = True; {more}")
+    done = ask_modules(tmp_path, {"lab": module + "def ask(): return hasattr(Store(), 'link')"})
+    assert (done.stdout, done.stderr.count("of_lab.Store.only is not the same")) == (f"{failed}\n", 1)
 
 
 def test_a_singleton_that_can_be_sent_is_not_initialized_again_for_a_connection_of_its_class(tmp_path):
@@ -332,7 +332,10 @@ def client():
  global CLIENT
  if CLIENT is None: CLIENT = Client()
  return CLIENT
+def close():
+ if CLIENT: CLIENT.link.close()
 def set_level(level): client().level = level
+def finish(): close()
 def ask(): return client().options, service.client.options
 """
 
@@ -343,6 +346,7 @@ def ask(): return client().options, service.client.options
     [
         ("client().link.row_factory = sqlite3.Row", "CLIENT"),
         ("client().limit(2)", "CLIENT"),
+        ("client().options.update(a=1)", "CLIENT"),
         ("set_level(2)", "CLIENT"),
         ("service.client.options['a'] = 1", "service.made"),
     ],
@@ -356,3 +360,27 @@ def test_using_such_a_client_and_changing_its_results_causes_no_warning(tmp_path
     line = "it = of_lab.client(); it.run('select 1'); rows = it.rows(); rows.a = 1; it.link.cursor().arraysize = 2"
     done = ask_modules(tmp_path, {"lab": CLIENT}, line)
     assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+OPENING = "if Holder.it is None: Holder.it = Client()"
+GETTERS = {
+    "memo": "ALL = {}\ndef get(key=0):\n if key not in ALL: ALL[key] = Client()\n return ALL[key]",
+    "thread": "T = threading.local()\ndef get():\n if not hasattr(T, 'it'): T.it = Client()\n return T.it",
+    "decorated": f"def wrap(f): return lambda: f()\n@wrap\ndef get():\n {OPENING}\n return Holder.it",
+    "new": f"class get:\n def __new__(cls):\n  {OPENING}\n  return Holder.it",
+    "metaclass": """class Meta(type):
+ all = {}
+ def __call__(cls):
+  if cls not in cls.all: cls.all[cls] = Client()
+  return cls.all[cls]
+class get(metaclass=Meta): pass""",
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("change", ["options['a'] = 1", "limit(2)"])
+def test_a_configured_client_causes_a_warning_whatever_kind_of_getter_has_returned_it(tmp_path, change):
+    end = "\nclass Holder: it = None\ndef ask(): return get().options"
+    modules = {name: CLIENT + text + end for name, text in GETTERS.items()}
+    done = ask_modules(tmp_path, modules, "; ".join(f"of_{name}.get().{change}" for name in GETTERS))
+    assert [name for name in GETTERS if f"RuntimeWarning: of_{name}." not in done.stderr] == []

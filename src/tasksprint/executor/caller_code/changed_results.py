@@ -110,13 +110,13 @@ class _Changes:
             yield from [path[:-1]] if is_for_effect or is_like_pop else ()
 
     def is_setting(self, code: Code, change: Effect, *, is_running: bool) -> bool:
-        """Return whether a change is an assignment by the running script, or by a setter that it gives a value."""
+        """Return whether a change is an assignment or an `update` by the running script, or by a setter."""
         if change.action == ASSIGNS:
             return is_running or (_is_setter(code) and effects.uses_arguments(code.code, change))
-        function, _ = target(*self._ends(code, change.path))
-        if not (is_running and change.arguments and function and is_user_scope(function.__globals__)):
-            return False
-        return _is_setter(Code(function.__code__, function.__globals__))
+        holder, called = self._ends(code, change.path)
+        if (function := target(holder, called)[0]) and is_user_scope(function.__globals__):
+            return is_running and bool(change.arguments) and _is_setter(Code(function.__code__, function.__globals__))
+        return is_running and issubclass(type(holder), MutableMapping) and change.path[-1] == "update"
 
     def _parameters(self, function: Code, *, counts_all: bool) -> set[str]:
         if (key := (*function.key, *function.bound, counts_all)) in self._entered or len(self._entered) >= ENTERED_MAX:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.resolved_paths import is_followed
 from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags
 from tasksprint.worker.pickling import layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, RETURNS
@@ -50,7 +51,8 @@ def _is_like_new(records: graph.Records, number: int) -> bool:
 
 def _is_reopened(setup_flags: SetupFlags, link: Flag, blocks: list[Block]) -> bool:
     """Return whether the module's code fills a field before it reads it, and the script has not chosen it."""
-    is_filled = any(each.fills(link) for each in blocks) and not setup_flags.is_seen_early(link, blocks)
+    getters = [each.function for each in blocks if each.fills(link)]
+    is_filled = bool(getters) and all(map(is_followed, getters)) and not setup_flags.is_seen_early(link, blocks)
     return (is_filled or transient.has_cached_property(link.holder, link.step)) and not setup_flags.is_chosen(link, [])
 
 

@@ -6,6 +6,7 @@ from itertools import pairwise
 from types import CodeType
 
 from tasksprint.worker.caller_code.field_users import FieldUsers
+from tasksprint.worker.caller_code.resolved_paths import is_followed
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, CONTAINER_METHODS, Effect
 from tasksprint.worker.pickling.layout import Route
@@ -15,9 +16,9 @@ def is_memo(users: FieldUsers, route: Route) -> bool:
     """Return whether the functions that use a global or an attribute only memoize in it, and the script leaves it."""
     if users.is_among(route, users.records.uses.mentioned):
         return False
-    name, functions = route[-1], (each.code for each in users.functions(route))
-    fillers = [each for each in functions if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
-    return bool(fillers) and all(_memoizes(each, name) for each in fillers)
+    name, functions = route[-1], users.functions(route)
+    fillers = [each for each in functions if not all(_empties(it, name) for it in each.effects if name in it.path)]
+    return bool(fillers) and all(_memoizes(each.code, name) and is_followed(each) for each in fillers)
 
 
 def _empties(effect: Effect, name: object) -> bool:

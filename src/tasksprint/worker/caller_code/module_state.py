@@ -649,7 +649,8 @@ class ModuleState:
 
     def _is_memo(self, number: int) -> bool:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
-        return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
+        is_unchanged = self._records[number].parent >= 0 and number not in self._records.hints.changed_results
+        return is_dict and is_unchanged and is_memo(users, users.route_of(number))
 
     def _is_sendable(self, number: int) -> bool:
         self._find(number)

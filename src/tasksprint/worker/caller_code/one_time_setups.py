@@ -105,7 +105,7 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
             warn(records, function)
         return set()
     changers |= {it: None for it in parts.keys() - sendable.keys() if records.hints.changed_results.get(parts[it])}
-    for step, each in changers.items():
+    for step, each in changers.items() if setup.fills(flag) else ():
         if each is None or each.code.co_name != "__init__":  # That one is probably for another instance.
             reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
             records.report(fields.number, step, reason)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -119,6 +120,14 @@ def target(holder: Any, called: Any) -> tuple[FunctionType | None, list[Any]]:
     return function if type(function) is FunctionType else None, [holder] * has_self
 
 
+def is_followed(function: Code) -> bool:
+    """Return whether `Code.through_getters` can follow a function. It cannot for a decorated one, or for `__new__`."""
+    found = objects_on(tuple(function.code.co_qualname.split(".")), function.scope)[-1]
+    found = found.fget if type(found) is property else target(None, found)[0]
+    is_special = function.code.co_name.endswith("__") and function.code.co_name != "__init__"
+    return type(found) is FunctionType and found.__code__ == function.code and not is_special
+
+
 def is_output(code: Code, call: Path) -> bool:
     """Return whether a call only prints, waits or logs, with the logger of any library."""
     *_, holder, called = code.objects_on(call)
@@ -145,6 +154,8 @@ def _along(path: Path, found: list[Any]) -> list[Any]:
             found.append(Instance(last))
         elif type(step) is tuple and type(last) is dict:
             found.append(last.get(step[0]))
+        elif type(last) is threading.local:
+            found.append(vars(last).get(step))
         else:
             found.append(None if last is None else getattr_static(_class_or(last), str(step), None))
     return found
