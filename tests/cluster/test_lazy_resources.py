@@ -291,7 +291,7 @@ def test_the_other_singletons_arrive_if_one_has_a_connection(tmp_path):
             print(ex.submit(lab.ask).result())
     """
     done = script(tmp_path, text)
-    assert (done.stdout, done.stderr.count("lab.Singleton.instances[1] is not")) == ("(1, 'Store')\n" * 2, 1)
+    assert (done.stdout, done.stderr.count("lab.Singleton.instances[Store] is not")) == ("(1, 'Store')\n" * 2, 1)
 
 
 @pytest.mark.warns

@@ -114,8 +114,8 @@ def test_a_database_that_each_process_opens_for_itself_causes_no_warning(tmp_pat
         ("lab.LIST.reverse()", "LIST[0]"),
         ("lab.LIST[:] = lab.LIST[1:]", "LIST[0]"),
         ("lab.LIST[-1] = lab.link('x')", "LIST[1]"),
-        ("del lab.KEYED[Key.A]", "KEYED[1]"),
-        ("lab.put(Key.B, lab.link('x'))", "KEYED[3]"),
+        ("del lab.KEYED[Key.A]", "KEYED[<key number 1>]"),
+        ("lab.put(Key.B, lab.link('x'))", "KEYED[<key number 2>]"),
         ("key = 'a'; lab.NAMED[key] = lab.link('x')", "NAMED['a']"),
     ],
 )

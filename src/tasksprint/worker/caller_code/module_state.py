@@ -563,8 +563,8 @@ class ModuleState:
                 new[step] = MISSING
         for step in new.keys() & self._initialized.get(number, ()) if old is not None else ():
             if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
-                field = "" if isinstance(step, int) else layout.step_text(step)  # All items are sent together.
-                initializer_stores.report(self._records.describe(number) + field)
+                # The items of a list are sent together, so the script may have changed another one.
+                initializer_stores.report(self._records.describe(number, None if isinstance(step, int) else step))
         self._set(number, own, new, order=record.fields if old is None else None)
         if self._is_initializing and not record.is_internal:
             self._initialized[number] = layout.fields_of(value)

@@ -47,6 +47,7 @@ Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after 
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
 REFUSED: Route = ("$refused",)  # `Fingerprints` have this route if the import has tried to act outside its process.
 HASHING = "$hashing"  # With a module's name, the route to the lines and columns that have called `hash`.
+_DICTS = ("builtins.dict", "collections.OrderedDict", "collections.defaultdict")
 _Report = tuple[int, Step | None, str, str]
 
 
@@ -174,8 +175,9 @@ class Records:
         if self._postponed is not None and not self.is_muted:
             self._postponed.append((number, step, reason, remedy))
         elif not self[number].is_internal:
-            path = self.describe(number) + ("" if step is None else layout.step_text(step))
-            self.warn(f"{path} is not the same in the workers as in the script: {reason}. {remedy}")
+            self.warn(
+                f"{self.describe(number, step)} is not the same in the workers as in the script: {reason}. {remedy}"
+            )
 
     @contextmanager
     def postponing(self) -> Iterator[list[_Report]]:
@@ -190,11 +192,20 @@ class Records:
         if not self.is_muted:
             notices.warn(text)
 
-    def describe(self, number: int) -> str:
-        root, steps = self.path(number)
-        record = self[root]
-        start = ".".join(filter(None, record.content)) if record.kind == ROOT else f"<{record.signature}>"
-        return start + "".join(map(layout.step_text, steps))
+    def describe(self, number: int, step: Step | None = None) -> str:
+        """Return an expression for an object, or for one of its fields."""
+        text = "" if step is None else self._step_text(number, step)
+        while (record := self[number]).parent >= 0:
+            number, text = record.parent, self._step_text(record.parent, record.step) + text
+        return (".".join(filter(None, record.content)) if record.kind == ROOT else f"<{record.signature}>") + text
+
+    def _step_text(self, number: int, step: Step) -> str:
+        if type(step) is not int or self[number].signature not in _DICTS:
+            return layout.step_text(step)
+        key = self.part(number, step - step % 2)  # Keys have even steps, and values odd ones.
+        if key is not None and self[key].kind == NAMED:
+            return f"[{self[key].content[1]}]"
+        return f"[<key number {step // 2 + 1}>]"
 
     def data_among(self, module: str, names: frozenset[str]) -> set[Step]:
         """Return those of the names that are globals of a user module, and are not functions, classes or modules."""
