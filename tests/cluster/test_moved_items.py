@@ -1,6 +1,7 @@
 """A worker finds a module's connections by their files or positions, and warns if it may have got other ones."""
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 LINKS = {
@@ -35,16 +36,16 @@ SCRIPT = """
 import lab, os, tasksprint
 from lab import Key
 {}
-with tasksprint.Executor(1, {}) as ex:
+with tasksprint.Executor({}) as ex:
     ex.submit(lab.names).result()
     {}
     print(ex.submit(lab.names).result() == lab.names())
 """
 
 
-def run(folder, early="", late="", *, kind="database", more="", options=""):
+def run(folder, early="", late="", *, kind="database", more="", options="1", **variables):
     (folder / "lab.py").write_text(f"import enum, inspect, os, sqlite3{LINKS[kind]}{LAB}{more}")
-    return script(folder, SCRIPT.format(early, options, late))
+    return script(folder, SCRIPT.format(early, options, late), **variables)
 
 
 @pytest.mark.parametrize("kind", ["database", "file"])
@@ -92,8 +93,28 @@ def test_a_warning_says_that_a_path_is_not_enough_to_find_the_scripts_object(tmp
     assert run(tmp_path, line, more=more).stderr.count(f"lab.{name} is not the same in the workers") == 1
 
 
+def test_a_connection_from_another_module_does_not_stand_for_one_that_is_opened_on_first_use(tmp_path):
+    (tmp_path / "base.py").write_text("import sqlite3\nSHARED = sqlite3.connect('g')")
+    more = """
+from base import SHARED
+LAZY = None
+def names():
+    global LAZY
+    if LAZY is None: LAZY = link('g')
+    return LAZY is SHARED
+"""
+    done = run(tmp_path, "import base; lab.names()", more=more)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_a_moved_database_is_found_by_its_name_on_a_machine_that_shares_no_files(tmp_path):
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        done = run(tmp_path, "lab.drop()", options=repr(cluster.address), **cluster.variables)
+    assert (done.stdout, "is not the same" in done.stderr) == ("True\n", False)
+
+
 def test_there_is_no_warning_if_the_initializer_opens_it_too(tmp_path):
-    done = run(tmp_path, "lab.switch()", options="initializer=lab.switch")
+    done = run(tmp_path, "lab.switch()", options="1, initializer=lab.switch")
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 

@@ -15,7 +15,7 @@ from tasksprint.worker.pickling.transient import file_of
 class OpenFiles:
     def __init__(self, changes: PossibleChanges, is_local: Callable[[], bool]) -> None:
         self._changes, self._records, self._is_local = changes, changes.records, is_local
-        self.moved = set[int]()  # The records for which exactly one object elsewhere has had the right file.
+        self.moved = set[int]()  # The records for which only one of the worker's objects has the right file.
 
     def differs(self, number: int, own: Any) -> bool:
         """Return whether a worker's object is known to have another file than the script's."""
@@ -40,7 +40,7 @@ class OpenFiles:
         """Pair records with those of a worker's objects that have their files. Each object is used at most once."""
         found: dict[tuple[str, str], dict[int, Any]] = {}
         for each in candidates:
-            if path := file_of(each):
+            if (path := file_of(each)) not in ("", ":memory:"):
                 found.setdefault((signature(each), self._name(path)), {})[id(each)] = each
         unique = {key for key, objects in found.items() if len(objects) == 1}
         for number in numbers:
