@@ -384,3 +384,51 @@ def test_a_configured_client_causes_a_warning_whatever_kind_of_getter_has_return
     modules = {name: CLIENT + text + end for name, text in GETTERS.items()}
     done = ask_modules(tmp_path, modules, "; ".join(f"of_{name}.get().{change}" for name in GETTERS))
     assert [name for name in GETTERS if f"RuntimeWarning: of_{name}." not in done.stderr] == []
+
+
+CONFIGURED = """
+import os, types
+class Client:
+ def __init__(self, url):
+  self.url, self.link, self.notes = url, sqlite3.connect(os.environ.get("FILE", "main.db")), {}
+  self.id, self.name = os.urandom(8).hex(), f"process {os.getpid()}"
+ def run(self, text): self.notes["last"] = text; return self.url
+state, URL, CLIENT, ALL = types.SimpleNamespace(client=None), "usual", None, {}
+def in_state():
+ if state.client is None: state.client = Client(URL)
+ return state.client
+def in_global():
+ global CLIENT
+ if CLIENT is None: CLIENT = Client(URL)
+ return CLIENT
+def in_cache(key=0):
+ if key not in ALL: ALL[key] = Client(URL)
+ return ALL[key]
+def ask(): return [each.run("a call") for each in (in_state(), in_global(), in_cache())]
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "field"),
+    [
+        ("of_lab.URL = 'other'; of_lab.ask(); of_lab.URL = 'usual'", "url"),
+        ("import os; os.environ['FILE'] = 'test.db'; of_lab.ask(); del os.environ['FILE']", "link"),
+    ],
+)
+def test_a_warning_names_a_client_that_the_script_has_opened_with_other_settings(tmp_path, line, field):
+    lines = [each for each in ask_modules(tmp_path, {"lab": CONFIGURED}, line).stderr.splitlines() if "Warning" in each]
+    assert sorted(each.split()[2] for each in lines) == ["of_lab.ALL[0]", "of_lab.CLIENT", "of_lab.state.client"]
+    assert all(f"has another {field}." in each for each in lines)
+
+
+def test_the_ids_and_the_notes_of_a_reopened_client_cause_no_warning(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import sqlite3{CONFIGURED}")
+    text = """
+        import lab, tasksprint
+        lab.in_cache().run("a test"); print(lab.in_global().run("the script"), lab.in_state().url)
+        with tasksprint.Executor(1) as ex:
+            print(*ex.submit(lab.ask).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("usual usual\nusual usual usual\n", "")

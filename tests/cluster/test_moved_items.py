@@ -107,6 +107,7 @@ def names():
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
+@pytest.mark.warns  # The import creates files in the job's directory.
 def test_a_moved_database_is_found_by_its_name_on_a_machine_that_shares_no_files(tmp_path):
     with isolated_cluster(tmp_path, clients=1) as cluster:
         done = run(tmp_path, "lab.drop()", options=repr(cluster.address), **cluster.variables)

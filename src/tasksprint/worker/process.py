@@ -160,7 +160,7 @@ class Worker:
         if self._job_directory is not None:
             self._job_directory.warn_of_new_files()
         self._script.watched.report_writes()
-        self._imported.report_missing_rows()
+        self._imported.report_differences()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
 

@@ -67,7 +67,7 @@ class _Changes:
         if (key := (id(code), path)) not in self._resolved:
             ways = list(islice(code.through_getters(path), max(self._budget, RESULTS_PER_PATH)))
             self._budget -= len(ways)
-            self._resolved[key] = code, [each.objects_on(way) for each, way in ((code, path), *ways)]
+            self._resolved[key] = code, [it.objects_on(_with_a_key(it, way)) for it, way in ((code, path), *ways)]
         return self._resolved[key][1]
 
     def ids_around(self, code: Code, path: Path) -> set[int]:
@@ -156,6 +156,14 @@ def _may_do_more(method: Code) -> bool:
     """Return whether a method may change its object in ways that are not followed, as with `shuffle(self.rows)`."""
     has_statement = any(it.action == DROPS and not is_output(method, it.path) for it in method.effects)
     return has_statement or bool(method.code.co_freevars)  # A wrapper is a closure, as is a user of `super()`.
+
+
+def _with_a_key(code: Code, path: Path) -> Path:
+    """Replace a computed key by the first of its dict. In a cache of clients, any one shows what a method does."""
+    at = path.index(effects.COMPUTED_KEY, 1) if effects.COMPUTED_KEY in path[1:] else 0
+    if at and type(held := code.value_of(path[:at])) is dict:
+        return (*path[:at], (next(iter(held), None),), *path[at + 1 :])
+    return path
 
 
 def _is_setter(function: Code) -> bool:

@@ -96,7 +96,9 @@ class ImportedModules:
         with self._working():
             self._state.change(changes, is_frozen=is_frozen)
 
-    def report_missing_rows(self) -> None:
+    def report_differences(self) -> None:
+        """Compare the objects that cannot be sent, and that a call may have filled, with the script's."""
+        self._state.reopened.report()
         self._state.rows.report()
 
     def value(self, number: int) -> Any:

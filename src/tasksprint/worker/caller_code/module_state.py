@@ -30,6 +30,7 @@ from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
+from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
@@ -50,6 +51,7 @@ class ModuleState:
         self._own_values, self._records = own_values, own_values.records
         self._flags = SetupFlags(own_values.users)
         self.rows = MissingRows(own_values.users)
+        self.reopened = ReopenedObjects(own_values.users, own_values.is_like_script)
         self._files = OpenFiles(own_values.changes, own_values.is_local)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
@@ -195,6 +197,7 @@ class ModuleState:
                 yield
         finally:
             self._is_initializing = False
+            list(self.reopened.take_filled())  # The initializer may choose other settings than the script.
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
@@ -538,6 +541,9 @@ class ModuleState:
             left = one_time_setups.left_to_worker(self._flags, fields)
             wanted = {step: item for step, item in wanted.items() if step not in left}
             self.rows.with_setups.update(self._own_values.users.route_of(number)[:1] if left else ())
+            for step in left:
+                if (part := self._records.part(number, step)) is not None and not self._is_sendable(part):
+                    self.reopened.expect(number, value, step)
         self._depth += 1
         try:
             new = {
@@ -640,7 +646,9 @@ class ModuleState:
             # A library computes a cached property again, unless the script may have changed it.
             kind: type = type(self._objects[holder])
             is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)
-            is_cache |= own is MISSING and not isinstance(step, str) and self._is_memo(holder)
+            if own is MISSING and not isinstance(step, str) and self._is_memo(holder):
+                self.reopened.expect(holder, self._objects[holder], step)
+                is_cache = True
             if not is_cache or step in self._records.snapshot.intent.mentioned:
                 self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
@@ -649,7 +657,7 @@ class ModuleState:
 
     def _is_memo(self, number: int) -> bool:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
-        is_unchanged = self._records[number].parent >= 0 and number not in self._records.hints.changed_results
+        is_unchanged = self._records[number].parent >= 0 and not self._records.hints.changed_results.get(number)
         return is_dict and is_unchanged and is_memo(users, users.route_of(number))
 
     def _is_sendable(self, number: int) -> bool:

@@ -91,7 +91,7 @@ class OwnValues:
             self._report_inputs(field)
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
-        is_alike = self._environment() == (self._first_variables, True)
+        is_alike = self.is_like_script()
         is_taken = has_moved or records.part(records.path(holder)[0], field.top) in intent.taken
         is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
@@ -116,6 +116,9 @@ class OwnValues:
 
     def is_local(self) -> bool:
         return self._environment()[1]
+
+    def is_like_script(self) -> bool:
+        return self._environment() == (self._first_variables, True)
 
     def overruled(self) -> list[Kept]:
         return self._related.overrule(is_local=self.is_local())

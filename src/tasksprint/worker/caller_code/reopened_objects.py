@@ -1,0 +1,83 @@
+"""Warns if a client that a call has opened on first use is not like the script's, which could not be sent.
+
+The script may have opened its own with other arguments or settings, in ways that its code does not show. The evidence
+is the texts in both objects, such as a URL, and the paths of their files. Numbers mostly count or measure something.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.field_users import FieldUsers
+from tasksprint.worker.caller_code.related_values import NAME_CHARS
+from tasksprint.worker.pickling import layout, transient
+from tasksprint.worker.pickling.effects import ASSIGNS
+from tasksprint.worker.pickling.layout import Route, Step
+
+PARTS_MAX = 100  # The number of objects in a client that are compared.
+
+
+class ReopenedObjects:
+    """`is_like_script` tells whether this worker has the script's machine and variables."""
+
+    def __init__(self, users: FieldUsers, is_like_script: Callable[[], bool]) -> None:
+        self._users, self._records, self._is_like_script = users, users.records, is_like_script
+        self._waiting: dict[int, tuple[Any, dict[Step, int]]] = {}  # Each holder, and the records of its blank fields.
+
+    def expect(self, number: int, holder: Any, step: Step) -> None:
+        """Note a field that this worker has left blank, because it fills it on first use."""
+        records, part = self._records, self._records.part(number, step)
+        if part is None or type(step) is int or records.hints.changed_results.get(part):  # A setting has its warning.
+            return
+        if part in records.snapshot.records:
+            self._waiting.setdefault(number, (holder, {}))[1][step] = part
+
+    def take_filled(self) -> Iterator[tuple[int, Step, int, Any]]:
+        """Yield each field that has been filled since, with the record of the script's object, and this worker's."""
+        for number, (holder, parts) in list(self._waiting.items()):
+            fields = layout.fields_of(holder) if parts else {}
+            for step in [each for each in parts if fields.get(each) is not None]:
+                yield number, step, parts.pop(step), fields[step]
+
+    def report(self) -> None:
+        for number, step, part, own in self.take_filled():
+            start = *self._users.route_of(number), step
+            differing = (route for route, *texts in self._texts(part, own) if self._differs(*texts))
+            if (route := next((it for it in differing if not self._is_updated(start, it)), None)) is not None:
+                name = "".join(map(layout.step_text, route)).lstrip(".") or "file"
+                reason = f"it cannot be sent, and the one that a call has opened has another {name}"
+                self._records.report(number, step, reason)
+
+    def _texts(self, start: int, own: Any) -> Iterator[tuple[Route, str, str]]:
+        """Yield the route to each text or file that both objects have, with the script's value and this worker's."""
+        records, waiting, seen = self._records, [(Route(), start, own)], {start}
+        for route, number, value in islice(waiting, PARTS_MAX):
+            if number in records.hints.files and (path := transient.file_of(value)):
+                yield route, records.hints.files[number], path
+            is_open = records[number].kind in (graph.OBJECT, graph.TUPLE) and not records[number].is_internal
+            for step, each in layout.fields_of(value).items() if is_open else ():
+                if type(each) is type(item := records[number].fields.get(step)) is str:
+                    yield (*route, step), item, each
+                elif (part := records.part(number, step)) is not None and part not in seen:
+                    seen.add(part)
+                    waiting.append(((*route, step), part, each))
+
+    def _differs(self, wanted: str, found: str) -> bool:
+        """Return whether two texts differ, other than by chance or because of this worker's machine."""
+        if wanted == found or wanted in self._records.hints.strings:
+            return wanted != found
+        is_random = len(wanted) == len(found) and sum(map(str.__ne__, wanted, found)) >= NAME_CHARS
+        is_renumbered = re.sub("[0-9]+", "0", wanted) == re.sub("[0-9]+", "0", found)  # As with a process id or a time.
+        return not (is_random or is_renumbered) and self._is_like_script()
+
+    def _is_updated(self, start: Route, route: Route) -> bool:
+        """Return whether a method assigns the last attribute on a route, as it may with the latest query."""
+        while route and type(route[-1]) is not str:
+            route = route[:-1]
+        functions = self._users.functions((*start, *route)) if route else ()
+        stores = (it for each in functions if each.code.co_name != "__init__" for it in each.effects)
+        return any(each.action == ASSIGNS and route[-1] in each.path[1:] for each in stores)
