@@ -391,8 +391,10 @@ import os, types
 class Client:
  def __init__(self, url):
   self.url, self.link, self.notes = url, sqlite3.connect(os.environ.get("FILE", "main.db")), {}
-  self.id, self.name = os.urandom(8).hex(), f"process {os.getpid()}"
- def run(self, text): self.notes["last"] = text; return self.url
+  self.id, self.name, self.log = os.urandom(2).hex(), f"process {os.getpid()}", []
+ def run(self, text): self.notes["last"] = text; self.log.append(text); self.last = Query(text); return self.url
+class Query:
+ def __init__(self, text): self.text = text
 state, URL, CLIENT, ALL = types.SimpleNamespace(client=None), "usual", None, {}
 def in_state():
  if state.client is None: state.client = Client(URL)

@@ -199,7 +199,7 @@ class ModuleState:
             self._is_initializing = False
             list(self.reopened.take_filled())  # The initializer may choose other settings than the script.
             for number, before in self._initialized.items():
-                now = layout.fields_of(self._objects[number]).items()
+                now = layout.fields_of(self._objects.get(number)).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
             for number, step, *texts in reports:
                 if not self._is_replaced(number, step):

@@ -1,7 +1,8 @@
 """Warns if a client that a call has opened on first use is not like the script's, which could not be sent.
 
 The script may have opened its own with other arguments or settings, in ways that its code does not show. The evidence
-is the texts in both objects, such as a URL, and the paths of their files. Numbers mostly count or measure something.
+is the texts in both objects, such as a URL, and the paths of their files. Numbers are left out, because most of
+them count or measure something.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from tasksprint.worker.pickling.effects import ASSIGNS
 from tasksprint.worker.pickling.layout import Route, Step
 
 PARTS_MAX = 100  # The number of objects in a client that are compared.
+_NUMBER = re.compile("[0-9a-f]{4,}|[0-9]+")  # Such as a process id, a time, or a part of a UUID.
 
 
 class ReopenedObjects:
@@ -60,7 +62,8 @@ class ReopenedObjects:
                 yield route, records.hints.files[number], path
             is_open = records[number].kind in (graph.OBJECT, graph.TUPLE) and not records[number].is_internal
             for step, each in layout.fields_of(value).items() if is_open else ():
-                if type(each) is type(item := records[number].fields.get(step)) is str:
+                item = records[number].fields.get(step)
+                if type(each) is type(item) is str and type(step) is not int:  # A list of texts is usually a log.
                     yield (*route, step), item, each
                 elif (part := records.part(number, step)) is not None and part not in seen:
                     seen.add(part)
@@ -71,13 +74,15 @@ class ReopenedObjects:
         if wanted == found or wanted in self._records.hints.strings:
             return wanted != found
         is_random = len(wanted) == len(found) and sum(map(str.__ne__, wanted, found)) >= NAME_CHARS
-        is_renumbered = re.sub("[0-9]+", "0", wanted) == re.sub("[0-9]+", "0", found)  # As with a process id or a time.
+        is_renumbered = _NUMBER.sub("0", wanted) == _NUMBER.sub("0", found)
         return not (is_random or is_renumbered) and self._is_like_script()
 
     def _is_updated(self, start: Route, route: Route) -> bool:
-        """Return whether a method assigns the last attribute on a route, as it may with the latest query."""
-        while route and type(route[-1]) is not str:
-            route = route[:-1]
-        functions = self._users.functions((*start, *route)) if route else ()
-        stores = (it for each in functions if each.code.co_name != "__init__" for it in each.effects)
-        return any(each.action == ASSIGNS and route[-1] in each.path[1:] for each in stores)
+        """Return whether a method assigns something in an attribute on a route, as it may with the latest query."""
+        return any(
+            each.action == ASSIGNS and step in each.path[1:]
+            for end, step in enumerate(route, 1)
+            for function in (self._users.functions((*start, *route[:end])) if type(step) is str else ())
+            if function.code.co_name != "__init__"
+            for each in function.effects
+        )
