@@ -2,7 +2,9 @@
 
 The field may be its own flag, as in `if cls.link is None:`. It then needs no warning. A separate flag, as in
 `if not cls.ready:`, must also stay blank. Release 0.4 copies such a flag, so its setup is repeated only if it does
-nothing but open connections. `one_time_setups` deals with the flags that are plain globals or attributes of `self`.
+nothing but open connections, which are called *links* here.
+
+`one_time_setups` deals with the flags that are plain globals or attributes of `self`.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     is_singleton = any(
         layout.signature(links[0].holder).endswith(f" {records[it].signature}") for it in unsent.values()
     )
+    # For each link that a new object could replace, the blocks that test it or its flag.
     guards = {each.step: list(setup_flags.blocks(each)) for each in links if _is_like_new(records, unsent[each.step])}
     for flag in (each for each in flags if each.step not in unsent):
         blocks = list(setup_flags.blocks(flag))
@@ -40,7 +43,7 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
             for link in (it for it in links if it.step in guards and any(each.fills(it) for each in setups)):
                 guards[link.step] += blocks
         elif is_singleton and any(map(_new_instance, setups)):
-            guards.clear()
+            guards.clear()  # The new instance would skip its setup, so the user needs the warning.
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
 
 
@@ -59,7 +62,8 @@ def _is_reopened(setup_flags: SetupFlags, link: Flag, blocks: list[Block]) -> bo
 def _only_opens(setup: Block, flag: Flag, links: list[Flag], *, is_singleton: bool) -> bool:
     """Return whether a setup changes nothing but its flag, some of the links, and the new instance of a singleton."""
     function, others = setup.function, setup.other_changes(flag)
-    # A link's method may act outside the process. If the function returns the link, no call has done without it.
+    # A link's method may act outside the process, and release 0.4 does not repeat it. That is allowed here only if the
+    # function returns the link, because 0.4 had no link to return, so working programs do not depend on that function.
     results = [each.path for each in function.effects if each.action == RETURNS]
     returned = [link for link in links if any(link.is_on(function, path) for path in results)]
     instance = _new_instance(setup) if is_singleton else None

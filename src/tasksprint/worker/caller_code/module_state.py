@@ -197,7 +197,7 @@ class ModuleState:
                 yield
         finally:
             self._is_initializing = False
-            list(self.reopened.take_filled())  # The initializer may choose other settings than the script.
+            self.reopened.forget_filled()  # The initializer may choose other settings than the script.
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects.get(number)).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
@@ -657,8 +657,9 @@ class ModuleState:
 
     def _is_memo(self, number: int) -> bool:
         users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
-        is_unchanged = self._records[number].parent >= 0 and not self._records.hints.changed_results.get(number)
-        return is_dict and is_unchanged and is_memo(users, users.route_of(number))
+        if self._records.hints.changed_results.get(number):  # The script has configured one of its items.
+            return False
+        return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
 
     def _is_sendable(self, number: int) -> bool:
         self._find(number)

@@ -111,7 +111,7 @@ class Hints(NamedTuple):
     variables: frozenset[str] = frozenset()
     settings: Collection[str] = ()  # The keys of `settings.changed()`.
     reached: Collection[Route] = ()  # The functions that its running code calls, directly or through each other.
-    # The objects that it may change through a getter, and whether that is by an assignment, as in `get()[key] = 1`.
+    # The objects that it may change through a getter, and whether it configures them, as in `get().timeout = 1`.
     changed_results: Mapping[int, bool] = {}
     rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.

@@ -45,6 +45,7 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     steps = {step for step in fields.changed if _has_run(users.records, number, own, step)}
     if len(keys := {step for step in steps if type(step) is not str}) > NEW_KEYS_MAX:
         steps -= keys
+    # The fields that stay blank, the flags that a block tests, and the fields that such a block can set.
     left, tested, filled = set[Step](), set[Step](), set[Step]()
     for flag, setup in _plain_setups(users, fields, steps):
         tested.add(flag)
@@ -100,12 +101,13 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
         if is_spelled_out or (data == parts and not setup.has_query(of_machine=False)):
             return set()
     is_lazy = effects.returns_value(function.effects) or users.is_used(owners.route_to(function))
+    can_set_flag = setup.fills(flag)  # Otherwise the block only uses or releases the value, and is no setup.
     if not is_lazy or _depends_on_script(users, fields.number, setup):
-        if setup.fills(flag) and (has_others or (is_cache and is_lazy and setup.results)):
+        if can_set_flag and (has_others or (is_cache and is_lazy and setup.results)):
             warn(records, function)
         return set()
     changers |= {it: None for it in parts.keys() - sendable.keys() if records.hints.changed_results.get(parts[it])}
-    for step, each in changers.items() if setup.fills(flag) else ():
+    for step, each in changers.items() if can_set_flag else ():
         if each is None or each.code.co_name != "__init__":  # That one is probably for another instance.
             reason = f"the script may have changed it, but each worker sets it up again in {function.code.co_name}"
             records.report(fields.number, step, reason)

@@ -15,7 +15,7 @@ from tasksprint.worker.pickling.transient import file_of
 class OpenFiles:
     def __init__(self, changes: PossibleChanges, is_local: Callable[[], bool]) -> None:
         self._changes, self._records, self._is_local = changes, changes.records, is_local
-        self.moved = set[int]()  # The records for which only one of the worker's objects has the right file.
+        self.moved = set[int]()  # The records for which `matches` has found exactly one object.
 
     def differs(self, number: int, own: Any) -> bool:
         """Return whether a worker's object is known to have another file than the script's."""
@@ -27,14 +27,17 @@ class OpenFiles:
         return not re.fullmatch(pattern, self._name(wanted))
 
     def is_replaced(self, number: int, own: Any) -> bool:
-        """Return whether the file differs, and the script's code can be the reason. Each import may make up a name."""
+        """Return whether the file differs, and the script may have replaced the object.
+
+        A different path alone does not show that, because each import may create its own temporary file.
+        """
         changes, record = self._changes, self._records[number]
         if not self.differs(number, own) or (route := changes.users.route_of(number))[0] not in changes.code.modules:
             return False
         field = Difference(record.parent, route[:-1], record.step, own, record)
         is_item = any(type(each) is not str for each in route)
-        is_named = is_item and changes.is_within_reach(field)
-        return is_named or changes.is_written(field) or changes.may_assign(route, visibly=True)
+        is_in_used_container = is_item and changes.is_within_reach(field)
+        return is_in_used_container or changes.is_written(field) or changes.may_assign(route, visibly=True)
 
     def matches(self, numbers: Iterable[int], candidates: Iterable[Any]) -> Iterator[tuple[int, Any]]:
         """Pair records with those of a worker's objects that have their files. Each object is used at most once."""
@@ -46,7 +49,8 @@ class OpenFiles:
         for number in numbers:
             key = self._records[number].signature, self._name(self._records.hints.files[number])
             if objects := found.get(key):
-                self.moved.update([number] if key in unique else ())
+                if key in unique:
+                    self.moved.add(number)
                 yield number, objects.pop(next(iter(objects)))
 
     def _name(self, path: str) -> str:

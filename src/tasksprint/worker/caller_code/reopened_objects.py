@@ -33,20 +33,27 @@ class ReopenedObjects:
     def expect(self, number: int, holder: Any, step: Step) -> None:
         """Note a field that this worker has left blank, because it fills it on first use."""
         records, part = self._records, self._records.part(number, step)
-        if part is None or type(step) is int or records.hints.changed_results.get(part):  # A setting has its warning.
+        if part is None or type(step) is int or part not in records.snapshot.records:
             return
-        if part in records.snapshot.records:
+        if not records.hints.changed_results.get(part):  # Otherwise `one_time_setups` has warned about it already.
             self._waiting.setdefault(number, (holder, {}))[1][step] = part
 
-    def take_filled(self) -> Iterator[tuple[int, Step, int, Any]]:
-        """Yield each field that has been filled since, with the record of the script's object, and this worker's."""
+    def forget_filled(self) -> None:
+        """Exclude the fields that have been filled so far from the comparison."""
+        for _ in self._take_filled():
+            pass
+
+    def _take_filled(self) -> Iterator[tuple[int, Step, int, Any]]:
+        """Yield each field that is no longer blank, once, with the script's record and this worker's object."""
         for number, (holder, parts) in list(self._waiting.items()):
-            fields = layout.fields_of(holder) if parts else {}
+            fields = layout.fields_of(holder)
             for step in [each for each in parts if fields.get(each) is not None]:
                 yield number, step, parts.pop(step), fields[step]
+            if not parts:
+                del self._waiting[number]
 
     def report(self) -> None:
-        for number, step, part, own in self.take_filled():
+        for number, step, part, own in self._take_filled():
             start = *self._users.route_of(number), step
             differing = (route for route, *texts in self._texts(part, own) if self._differs(*texts))
             if (route := next((it for it in differing if not self._is_updated(start, it)), None)) is not None:
@@ -60,8 +67,8 @@ class ReopenedObjects:
         for route, number, value in islice(waiting, PARTS_MAX):
             if number in records.hints.files and (path := transient.file_of(value)):
                 yield route, records.hints.files[number], path
-            is_open = records[number].kind in (graph.OBJECT, graph.TUPLE) and not records[number].is_internal
-            for step, each in layout.fields_of(value).items() if is_open else ():
+            has_fields = records[number].kind in (graph.OBJECT, graph.TUPLE) and not records[number].is_internal
+            for step, each in layout.fields_of(value).items() if has_fields else ():
                 item = records[number].fields.get(step)
                 if type(each) is type(item) is str and type(step) is not int:  # A list of texts is usually a log.
                     yield (*route, step), item, each
@@ -71,8 +78,10 @@ class ReopenedObjects:
 
     def _differs(self, wanted: str, found: str) -> bool:
         """Return whether two texts differ, other than by chance or because of this worker's machine."""
-        if wanted == found or wanted in self._records.hints.strings:
-            return wanted != found
+        if wanted == found:
+            return False
+        if wanted in self._records.hints.strings:  # The script spells it out, so it is not due to chance.
+            return True
         is_random = len(wanted) == len(found) and sum(map(str.__ne__, wanted, found)) >= NAME_CHARS
         is_renumbered = _NUMBER.sub("0", wanted) == _NUMBER.sub("0", found)
         return not (is_random or is_renumbered) and self._is_like_script()

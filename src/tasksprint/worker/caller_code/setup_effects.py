@@ -41,7 +41,8 @@ class Setup:
         blank = follow(self.holder, [flag])
         if (flag, False) in self._assigned or not (blank is None or blank is False):
             return True
-        first_call = next((each.path for each in self.body if each.action == DROPS), ())  # It may assign the flag.
+        # If the first call is not a method of the flag's value, it may assign the flag in code that was not read.
+        first_call = next((each.path for each in self.body if each.action == DROPS), ())
         return (flag, True) not in self._assigned and flag not in first_call
 
     def has_query(self, *, of_machine: bool = True, is_for_data: bool = True) -> bool:
