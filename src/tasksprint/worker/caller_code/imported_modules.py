@@ -147,7 +147,7 @@ class ImportedModules:
         """Undo what the script does to modules in the block. Their state includes its effects and its later changes."""
         with self._working(), self._keeping_state(rewinds=True):
             yield
-        self._state.end_rewinding()
+        self._state.import_effects.end_rewinding()
         for function in (it for each in self.imports.unrepeated.values() for it in each if it.startswith("@")):
             notices.withdraw(UNREPEATED.format(function))
         self.catch_up()
@@ -201,7 +201,7 @@ class ImportedModules:
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
         chosen = self._of_initializer.union(self._records.hints.settings) if rewinds else set()
         of_process = {key: each for key, each in settings.changed().items() if key in chosen} if chosen else {}
-        with self._state.unchanged(rewinds=rewinds):
+        with self._state.import_effects.undone(rewinds=rewinds):
             yield
         settings.apply(each for key, each in of_process.items() if key not in settings.changed())
         os.environ.update(variables)

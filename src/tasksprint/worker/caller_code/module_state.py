@@ -15,7 +15,7 @@ import marshal
 import pickle
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
@@ -25,6 +25,8 @@ from typing import Any
 
 from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.counterparts import Counterparts
+from tasksprint.worker.caller_code.import_effects import ImportEffects
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
@@ -45,22 +47,16 @@ class _Unavailable(Exception):
 
 
 class ModuleState:
-    """The worker's objects that stand for the script's, by the numbers of their records."""
-
     def __init__(self, own_values: OwnValues) -> None:
         self._own_values, self._records = own_values, own_values.records
+        self._own = own = Counterparts(self._records)
+        self._objects, self._applied, self._originals = own.objects, own.applied, own.originals
+        self.import_effects = ImportEffects(own, self._copy_of)
         self._flags = SetupFlags(own_values.users)
         self.rows = MissingRows(own_values.users)
         self.reopened = ReopenedObjects(own_values.users, own_values.is_like_script)
         self._files = OpenFiles(own_values.changes, own_values.is_local)
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
-        self._objects: dict[int, Any] = {}
-        self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
-        self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
-        self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
-        # Each gives an object the state that the imports alone have given it.
-        self._rewinders: dict[int, Callable[[], object] | None] = {}
-        self._unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         # The fields of each object as they were before the initializer, and later those that it has assigned.
         self._initialized: dict[int, dict[Step, Any]] = {}
         self._is_initializing = False
@@ -89,10 +85,7 @@ class ModuleState:
         earlier, self._records.changes = self._records.changes, changes
         self._buildable.clear()
         for number in earlier.keys() - changes.keys() - self._records.snapshot.records.keys():
-            self._applied.pop(number, None)
-            self._originals.pop(number, None)
-            self._rewinders.pop(number, None)
-            self._numbers.pop(id(self._objects.pop(number, None)), None)
+            self._own.forget(number)
         for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
             with suppress(_Unavailable):
                 self._update(number)
@@ -105,7 +98,7 @@ class ModuleState:
                 with self._reporting_failure(name):
                     self._locate(root)
         with self._reporting_failure(name):
-            if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each[:3])]:
+            if fields := [each[:2] for each in self._own_values.overruled() if self._own.still_has(*each[:3])]:
                 self._take(fields)
             if name in sys.modules:
                 self._set_flags(self._flags.revise_for(name))
@@ -132,11 +125,6 @@ class ModuleState:
             yield
         except Exception as error:  # A call may not need the part that has failed.
             self._records.warn(f"the script's changes to {module} have not all reached the workers: {error!r}")
-
-    def _still_has(self, holder: int, step: Step, value: Any) -> bool:
-        """Return whether no call has replaced the value of a field, which may also be its key."""
-        found = layout.follow(self._objects.get(holder), [step])
-        return found is not MISSING and (found is value or step not in self._records[holder].fields)
 
     def _take(self, fields: list[tuple[int, Step]]) -> None:
         """Give fields the script's values, although the comparison has left them alone."""
@@ -202,94 +190,12 @@ class ModuleState:
                 now = layout.fields_of(self._objects.get(number)).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
             for number, step, *texts in reports:
-                if not self._is_replaced(number, step):
+                if not self._own.is_replaced(number, step):
                     self._records.report(number, step, *texts)
 
     def after_initializer(self, initializer: object) -> None:
         with self._reporting_failure("its modules"):
             self._set_flags(self._flags.after_initializer(initializer))
-
-    def _is_replaced(self, number: int, step: Step | None) -> bool:
-        """Return whether something has assigned a field that the comparison left alone, or an object on its path."""
-        if number not in self._objects:
-            return False
-        own = self._originals.get(number, {})
-        if step is not None and layout.follow(self._objects[number], [step]) is not own.get(step, MISSING):
-            return True
-        record = self._records[number]
-        holder = self._objects.get(record.parent, MISSING)
-        was_there = self._originals.get(record.parent, {}).get(record.step, MISSING) is self._objects[number]
-        is_gone = was_there and layout.follow(holder, [record.step]) is not self._objects[number]
-        return is_gone or self._is_replaced(record.parent, None)
-
-    @contextmanager
-    def unchanged(self, *, rewinds: bool) -> Iterator[None]:
-        """Undo what an import in the block does to the compared objects. The script's state includes its effects.
-
-        With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
-        """
-        values = {number: self._objects[number] for number in self._originals if number in self._objects}
-        before = {number: layout.fields_of(value) for number, value in values.items()}
-        leaves = [number for number, record in self._applied.items() if record.kind == graph.LEAF]
-        restorers = list(map(self._restorer, leaves))
-        rewound = [number for number in [*leaves, *values] if rewinds and number in self._rewinders]
-        # A library has a record for each global, and the earliest has seen none of the script's changes.
-        for rewind in filter(None, map(self._rewinders.get, reversed(rewound))):
-            rewind()
-        try:
-            yield
-        finally:
-            for number in rewound:
-                self._remember(number)
-            for restore in filter(None, restorers):
-                restore()
-            for number, value in values.items():
-                deleted = {step: MISSING for step in self._originals.get(number, ()) if isinstance(step, str)}
-                # The import's value is better than none, for a field that the script has failed to send.
-                made = {
-                    step: layout.fields_of(value).get(step, MISSING)
-                    for step in self._unsent.get(number, ())
-                    if before[number].get(step) is self._originals[number].get(step)
-                }
-                self._put_back(number, deleted | before[number] | made)
-
-    def _restorer(self, number: int) -> Callable[[], object] | None:
-        """Return a function that undoes what an import does to a leaf."""
-        value, is_changed = self._objects.get(number), number in self._rewinders
-        kind = type(value)
-        is_instance = kind not in (list, dict) and layout.is_open(kind) and layout.has_identity(kind)
-        if is_instance and not is_changed:
-            return None
-        # Comparing takes a copy, which must be small and must not release the resources of the original.
-        if not is_instance or isinstance(self._applied[number].content[1], int) or hasattr(kind, "__del__"):
-            return trial_copies.restorer(value, is_large_kept=is_changed)
-        return partial(self._restore_unless_equal, value, layout.fields_of(value))
-
-    def _restore_unless_equal(self, value: Any, before: dict[Step, Any]) -> None:
-        # If the import arrives at the same state, its objects are the better ones, because its classes refer to them.
-        after, copy = layout.fields_of(value), self._copy_of(value)
-        layout.set_fields(value, before)  # Compare in place, because the old parts may refer to this very object.
-        if trial_copies.are_equal(copy, value):
-            layout.set_fields(value, after)
-
-    def _put_back(self, number: int, fields: dict[Step, Any]) -> None:
-        value, record = self._objects[number], self._records[number]
-        if record.kind == graph.OBJECT and not record.is_whole:  # Its library manages the fields that are not listed.
-            unlisted = {step: it for step, it in layout.fields_of(value).items() if step not in record.fields}
-            fields = unlisted | {step: it for step, it in fields.items() if step in record.fields}
-        layout.set_fields(value, fields)
-
-    def end_rewinding(self) -> None:
-        """Let later imports see the present state, because all imports at the top of the script have run."""
-        self._rewinders = dict.fromkeys(self._rewinders)
-
-    def _remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
-        """Make the present state of an object, which has these fields, the one to which an import rewinds it."""
-        value = self._objects[number]
-        if number in self._originals:
-            self._rewinders[number] = partial(self._put_back, number, fields or layout.fields_of(value))
-        else:
-            self._rewinders[number] = trial_copies.restorer(value)
 
     # --- Finding and building objects ---
 
@@ -306,9 +212,9 @@ class ModuleState:
                 if record.parent not in fields:
                     fields[record.parent] = layout.fields_of(self._objects[record.parent])
                 found = fields[record.parent].get(record.step, MISSING)
-                is_free = id(found) not in self._numbers
+                is_free = self._own.number_of(found) is None
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
-                    self._bind(number, found)
+                    self._own.bind(number, found)
         self._locate_files([root, *numbers])
         self._obtain(root)
 
@@ -318,19 +224,11 @@ class ModuleState:
         lost = [it for it in files if it not in self._objects or self._files.differs(it, self._objects[it])]
         holders = (it for it in numbers if lost and it in self._objects and self._records[it].kind != graph.LEAF)
         parts = (it for number in holders for it in layout.fields_of(self._objects[number]).values())
-        free = [it for it in parts if id(it) not in self._numbers or self._numbers[id(it)] in lost]
+        free = [it for it in parts if self._own.number_of(it) in (None, *lost)]
         for number, found in self._files.matches(lost, free):
-            self._objects.pop(self._numbers.get(id(found), -1), None)
-            self._bind(number, found)
-
-    def _bind(self, number: int, value: Any) -> Any:
-        if number in self._objects:
-            self._numbers.pop(id(self._objects[number]), None)
-            self._rewinders.pop(number, None)
-        self._objects[number] = value
-        if layout.has_identity(type(value)) and self._records[number].kind not in (graph.NAMED, graph.SCRIPT):
-            self._numbers[id(value)] = number
-        return value
+            if (earlier := self._own.number_of(found)) is not None:
+                self._objects.pop(earlier, None)
+            self._own.bind(number, found)
 
     def _import(self, name: str) -> ModuleType:
         if name in sys.modules:
@@ -402,7 +300,7 @@ class ModuleState:
 
     def _unfilled(self, number: int) -> Any:
         """Return the object for a record, and build it if necessary, but do not set its fields."""
-        return self._objects[number] if number in self._objects else self._bind(number, self._build(number))
+        return self._objects[number] if number in self._objects else self._own.bind(number, self._build(number))
 
     def _obstacle(self, start: int) -> str:
         """Return why an object cannot be built with all its parts, or ""."""
@@ -435,14 +333,14 @@ class ModuleState:
         if any(each is MISSING for each in items):
             raise _Unavailable(self._obstacle(number) or "one of its items cannot be rebuilt")
         is_same = own is not None and len(own) == len(items) and all(a is b for a, b in zip(own, items, strict=True))
-        return own if is_same else self._bind(number, tuple(items))
+        return own if is_same else self._own.bind(number, tuple(items))
 
     def _leaf(self, number: int, *, is_first: bool) -> Any:
         record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
         if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
             return own  # The file is newer than the script's pickle of it.
-        if is_first and own is not MISSING and trial_copies.digest(own, lambda it: self._numbers.get(id(it))) == digest:
+        if is_first and own is not MISSING and trial_copies.digest(own, self._own.number_of) == digest:
             if not record.is_whole and (lost := _lost_by_pickle(own)):
                 self._records.report(number, None, f"its pickle leaves out {lost}")
             return own
@@ -460,7 +358,7 @@ class ModuleState:
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
         if own is MISSING:
-            return self._bind(number, copy)
+            return self._own.bind(number, copy)
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
         if is_first and (trial_copies.are_equal(own, copy) or keeps_own(copy) or keeps_own(record)):
@@ -470,8 +368,8 @@ class ModuleState:
             if is_first and record.is_whole and trial_copies.are_equal(self._copy_of(own), copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
-        if number not in self._rewinders:
-            self._remember(number)
+        if number not in self._own.rewinders:
+            self.import_effects.remember(number)
         if trial_copies.overwrite(own, copy):
             # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
             unused = object()
@@ -481,11 +379,11 @@ class ModuleState:
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
-        return self._bind(number, copy)
+        return self._own.bind(number, copy)
 
     def _copy_of(self, own: Any) -> Any:
         with suppress(Exception):
-            return self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it)))[1])
+            return self._load(trial_copies.dumps(own, self._own.number_of)[1])
         return MISSING
 
     def _load(self, data: Any) -> Any:
@@ -524,8 +422,8 @@ class ModuleState:
         own = layout.fields_of(value)
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
-            self._remember(number, own)
-        is_original = self._is_original(number)
+            self.import_effects.remember(number, own)
+        is_original = self._own.is_original(number)
         if old is None and is_original and (keys := self._own_values.own_keys(number, own, self._objects)):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
         wanted = dict(record.fields)
@@ -629,7 +527,7 @@ class ModuleState:
         if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:
             is_named = record.kind == graph.NAMED and own is layout.global_at(*record.content[:2])
             if is_named or layout.signature(own) == record.signature:
-                self._bind(number, own)
+                self._own.bind(number, own)
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
@@ -642,7 +540,7 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
-            self._unsent[holder].update(() if isinstance(step, int) else [step])
+            self._own.unsent[holder].update(() if isinstance(step, int) else [step])
             # A library computes a cached property again, unless the script may have changed it.
             kind: type = type(self._objects[holder])
             is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)
@@ -670,11 +568,11 @@ class ModuleState:
 
         After a failure, the worker repeats the setup, so warnings that concern only this object are dropped.
         """
-        unsent_count, is_built = sum(map(len, self._unsent.values())), False
+        unsent_count, is_built = sum(map(len, self._own.unsent.values())), False
         with self._records.postponing() as reports, suppress(_Unavailable):
             if number not in self._objects:
                 self._obtain(number)
-            is_built = sum(map(len, self._unsent.values())) == unsent_count
+            is_built = sum(map(len, self._own.unsent.values())) == unsent_count
         for each in reports:
             if is_built or not self._is_only_in(number, each[0]):
                 self._records.report(*each)
@@ -689,21 +587,13 @@ class ModuleState:
         return False
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
-        if not is_first or holder < 0 or not self._is_original(holder):
+        if not is_first or holder < 0 or not self._own.is_original(holder):
             return False
         has_moved = isinstance(step, int) and any(
             layout.is_atom(other) and layout.is_same_atom(other, each)
             for each in self._originals.get(holder, {}).values()
         )
         return self._own_values.is_own(holder, step, own, other, has_moved=has_moved)
-
-    def _is_original(self, number: int) -> bool:
-        """Return whether an object was made by this process's import, and not built from its record."""
-        while (record := self._records[number]).parent in self._originals:
-            if self._originals[record.parent].get(record.step, MISSING) is not self._objects.get(number):
-                return False
-            number = record.parent
-        return record.kind == graph.ROOT or record.parent in self._objects
 
 
 def _lost_by_pickle(value: Any) -> str | None:

@@ -1,0 +1,69 @@
+"""The objects of a worker that stand for those of the script's modules. `module_state` finds and changes them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.layout import MISSING, Step
+
+
+class Counterparts:
+    """The key of each table is the number of a record."""
+
+    def __init__(self, records: graph.Records) -> None:
+        self.records = records
+        self.objects: dict[int, Any] = {}
+        self.applied: dict[int, graph.Record] = {}  # The version of its record that each object has been compared with.
+        self.originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
+        # Each gives an object the state that the imports alone have given it.
+        self.rewinders: dict[int, Callable[[], object] | None] = {}
+        self.unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
+        self._numbers: dict[int, int] = {}  # The inverse of `objects`, by `id`.
+
+    def number_of(self, value: Any) -> int | None:
+        return self._numbers.get(id(value))
+
+    def bind(self, number: int, value: Any) -> Any:
+        """Let an object stand for a record, and return it."""
+        if number in self.objects:
+            self._numbers.pop(id(self.objects[number]), None)
+            self.rewinders.pop(number, None)
+        self.objects[number] = value
+        if layout.has_identity(type(value)) and self.records[number].kind not in (graph.NAMED, graph.SCRIPT):
+            self._numbers[id(value)] = number
+        return value
+
+    def forget(self, number: int) -> None:
+        for table in (self.applied, self.originals, self.rewinders):
+            table.pop(number, None)
+        self._numbers.pop(id(self.objects.pop(number, None)), None)
+
+    def is_original(self, number: int) -> bool:
+        """Return whether an object was made by this process's import, and not built from its record."""
+        while (record := self.records[number]).parent in self.originals:
+            if self.originals[record.parent].get(record.step, MISSING) is not self.objects.get(number):
+                return False
+            number = record.parent
+        return record.kind == graph.ROOT or record.parent in self.objects
+
+    def still_has(self, holder: int, step: Step, value: Any) -> bool:
+        """Return whether no call has replaced the value of a field, which may also be its key."""
+        found = layout.follow(self.objects.get(holder), [step])
+        return found is not MISSING and (found is value or step not in self.records[holder].fields)
+
+    def is_replaced(self, number: int, step: Step | None) -> bool:
+        """Return whether something has assigned a field that the comparison left alone, or an object on its path."""
+        if number not in self.objects:
+            return False
+        own = self.originals.get(number, {})
+        if step is not None and layout.follow(self.objects[number], [step]) is not own.get(step, MISSING):
+            return True
+        record = self.records[number]
+        holder = self.objects.get(record.parent, MISSING)
+        was_there = self.originals.get(record.parent, {}).get(record.step, MISSING) is self.objects[number]
+        is_gone = was_there and layout.follow(holder, [record.step]) is not self.objects[number]
+        return is_gone or self.is_replaced(record.parent, None)

@@ -1,0 +1,87 @@
+"""Undoes what a late import does to the objects that already have the script's state, which includes those effects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.counterparts import Counterparts
+from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling.layout import MISSING, Step
+
+
+class ImportEffects:
+    def __init__(self, counterparts: Counterparts, copy_of: Callable[[Any], Any]) -> None:
+        self._own, self._copy_of = counterparts, copy_of
+
+    @contextmanager
+    def undone(self, *, rewinds: bool) -> Iterator[None]:
+        """Undo what an import in the block does to the compared objects.
+
+        With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
+        """
+        values = {number: self._own.objects[number] for number in self._own.originals if number in self._own.objects}
+        before = {number: layout.fields_of(value) for number, value in values.items()}
+        leaves = [number for number, record in self._own.applied.items() if record.kind == graph.LEAF]
+        restorers = list(map(self._restorer, leaves))
+        rewound = [number for number in [*leaves, *values] if rewinds and number in self._own.rewinders]
+        # A library has a record for each global, and the earliest has seen none of the script's changes.
+        for rewind in filter(None, map(self._own.rewinders.get, reversed(rewound))):
+            rewind()
+        try:
+            yield
+        finally:
+            for number in rewound:
+                self.remember(number)
+            for restore in filter(None, restorers):
+                restore()
+            for number, value in values.items():
+                deleted = {step: MISSING for step in self._own.originals.get(number, ()) if isinstance(step, str)}
+                # The import's value is better than none, for a field that the script has failed to send.
+                made = {
+                    step: layout.fields_of(value).get(step, MISSING)
+                    for step in self._own.unsent.get(number, ())
+                    if before[number].get(step) is self._own.originals[number].get(step)
+                }
+                self._put_back(number, deleted | before[number] | made)
+
+    def _restorer(self, number: int) -> Callable[[], object] | None:
+        """Return a function that undoes what an import does to a leaf."""
+        value, is_changed = self._own.objects.get(number), number in self._own.rewinders
+        kind = type(value)
+        is_instance = kind not in (list, dict) and layout.is_open(kind) and layout.has_identity(kind)
+        if is_instance and not is_changed:
+            return None
+        # Comparing takes a copy, which must be small and must not release the resources of the original.
+        if not is_instance or isinstance(self._own.applied[number].content[1], int) or hasattr(kind, "__del__"):
+            return trial_copies.restorer(value, is_large_kept=is_changed)
+        return partial(self._restore_unless_equal, value, layout.fields_of(value))
+
+    def _restore_unless_equal(self, value: Any, before: dict[Step, Any]) -> None:
+        # If the import arrives at the same state, its objects are the better ones, because its classes refer to them.
+        after, copy = layout.fields_of(value), self._copy_of(value)
+        layout.set_fields(value, before)  # Compare in place, because the old parts may refer to this very object.
+        if trial_copies.are_equal(copy, value):
+            layout.set_fields(value, after)
+
+    def _put_back(self, number: int, fields: dict[Step, Any]) -> None:
+        value, record = self._own.objects[number], self._own.records[number]
+        if record.kind == graph.OBJECT and not record.is_whole:  # Its library manages the fields that are not listed.
+            unlisted = {step: it for step, it in layout.fields_of(value).items() if step not in record.fields}
+            fields = unlisted | {step: it for step, it in fields.items() if step in record.fields}
+        layout.set_fields(value, fields)
+
+    def end_rewinding(self) -> None:
+        """Let later imports see the present state, because all imports at the top of the script have run."""
+        self._own.rewinders = dict.fromkeys(self._own.rewinders)
+
+    def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
+        """Make the present state of an object, which has these fields, the one to which an import rewinds it."""
+        value = self._own.objects[number]
+        if number in self._own.originals:
+            self._own.rewinders[number] = partial(self._put_back, number, fields or layout.fields_of(value))
+        else:
+            self._own.rewinders[number] = trial_copies.restorer(value)
