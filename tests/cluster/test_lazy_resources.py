@@ -145,7 +145,40 @@ class Store:
    Store.ready = True
 def ask(): return Store().link.execute('select 1').fetchone()
 """
+BY_AGE = f"""
+import time
+class Store:
+ def __init__(self): self.link, self.opened = None, 0.0
+ def open(self):
+  if self.link: self.link.close()
+  self.link, self.opened = {CONNECT}, time.time()
+ def get(self):
+  if time.time() - self.opened > 300: self.open()
+  return self.link
+store = Store()
+def ask(): return store.get().execute('select 1').fetchone()
+"""
+RENEWED = f"""
+import time
+class Store:
+ def __init__(self): self.link, self.expires = {CONNECT}, 0
+ def renew(self): self.link.text_factory = bytes; self.expires = time.time() + 300
+ def ask(self):
+  if time.time() >= self.expires: self.renew()
+  return self.link.execute("select 'a'").fetchone()
+store = Store()
+def ask(): return store.ask()
+"""
 IN_MODULES = {
+    "by_age": BY_AGE,
+    "by_own_pid": "import os"
+    + BY_AGE.replace("time.time() - self.opened > 300", "self.opened != time.time()")
+    .replace("time.time()", "os.getpid()")
+    .replace("0.0", "None"),
+    "renewed": RENEWED,
+    "through_a_method": FLAGGED.replace(f"cls.link = {CONNECT}", "cls.open()").replace(
+        " ready = False\n", f" ready = False\n @classmethod\n def open(cls): cls.link = {CONNECT}\n"
+    ),
     **{name.replace(" ", "_"): textwrap.dedent(text) for name, text in LAZY.items()},
     "closing": f"{OF_CLASS}def close():\n if Store.link: Store.link.close(); Store.link = None",
     "thread": f"T = threading.local()\ndef link():\n if not hasattr(T, 'c'): T.c = {CONNECT}\n return T.c\n{ASK}",
@@ -235,6 +268,77 @@ def test_the_initializer_opens_a_connection_under_a_flag_that_the_script_has_set
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("(1,)\n", "")
+
+
+GUARDED = {
+    "global": "LINK, READY = None, False\ndef start(path):\n global LINK, READY\n if READY: return\n {}\n READY = True",
+    "own flag": "LINK = None\ndef start(path):\n global LINK\n if LINK is None: {}",
+    "class": "class C: ready, link = False, None\ndef start(path):\n if not C.ready: {}; C.ready = True",
+    "dict": "STATE = {{}}\ndef start(path):\n if STATE: return\n STATE['name'] = 'a'; {}",
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "link", "initializer"),
+    [
+        ("global", "LINK", "lab.start"),
+        ("own flag", "LINK", "lambda path: lab.start(path)"),
+        ("class", "C.link", "functools.partial(lab.start)"),
+        ("dict", "STATE['link']", "lab.start"),
+    ],
+)
+def test_the_initializer_repeats_a_setup_that_opens_a_connection_and_does_more(tmp_path, kind, link, initializer):
+    body = f"{link} = sqlite3.connect(path); {link}.execute('create temp table t as select 1'); OPTIONS['b'] = 2"
+    module = f"import sqlite3\nOPTIONS = {{}}\n{GUARDED[kind].format(body)}\n"
+    (tmp_path / "lab.py").write_text(f"{module}def ask(): return list({link}.execute('select * from t')), OPTIONS")
+    text = f"""
+        import functools, lab, tasksprint
+        lab.OPTIONS["a"] = 1
+        lab.start("a")
+        with tasksprint.Executor(1, initializer={initializer}, initargs=["a"]) as ex:
+            print(ex.submit(lab.ask).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("([(1,)], {'a': 1, 'b': 2})\n", "")
+
+
+def test_the_initializer_does_not_repeat_a_setup_that_only_loads_data(tmp_path):
+    module = "import os\nDATA, READY = None, False\ndef start():\n global DATA, READY\n"
+    (tmp_path / "lab.py").write_text(
+        f"{module} if not READY: DATA, READY = os.listdir('in'), True\ndef ask(): return DATA"
+    )
+    text = """
+        import lab, os, tasksprint
+        os.mkdir("in"); lab.start(); os.rmdir("in")
+        with tasksprint.Executor(1, initializer=lab.start) as ex:
+            print(ex.submit(lab.ask).result())
+    """
+    assert script(tmp_path, text).stdout == "[]\n"
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_setup_that_configures_a_connection_and_does_more(tmp_path):
+    module = RENEWED.replace("bytes;", "bytes; open('renewed', 'a').write('x');")
+    done = ask_modules(tmp_path, {"lab": module})
+    assert ((tmp_path / "renewed").read_text(), done.stderr.count("one-time setup in of_lab.ask")) == ("x", 1)
+
+
+def test_a_counter_beside_a_connection_keeps_the_scripts_value(tmp_path):
+    module = BY_AGE.replace("None, 0.0", "None, 0.0; self.count = 0") + "def ask(): return store.get() and store.count"
+    module += "\ndef add():\n if store.count < 5: store.count += 1"
+    done = ask_modules(tmp_path, {"lab": module}, "of_lab.add()")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+@pytest.mark.warns
+def test_a_warning_names_a_queue_of_connections_that_is_empty_in_a_worker(tmp_path):
+    kinds = {"fifo": "queue.Queue()", "lifo": "queue.LifoQueue()", "deque": "collections.deque()", "set": "set()"}
+    text = "import collections, queue\nIDLE = {}\ndef ask(): add = IDLE.{}; add({})"
+    adds = {"deque": "append", "set": "add"}
+    modules = {name: text.format(kind, adds.get(name, "put"), CONNECT) for name, kind in kinds.items()}
+    modules["full"] = f"import queue\nIDLE = queue.Queue(); IDLE.put({CONNECT})\ndef ask(): IDLE.put(IDLE.get())"
+    stderr = ask_modules(tmp_path, modules).stderr
+    assert [name for name in modules if f"RuntimeWarning: of_{name}.IDLE" in stderr] == [*kinds]
 
 
 @pytest.mark.warns

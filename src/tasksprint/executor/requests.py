@@ -12,6 +12,7 @@ from typing import Any
 
 from tasksprint.executor.caching import cache_key, legacy_cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
+from tasksprint.executor.caller_code.script_code import functions_run_by
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
@@ -72,6 +73,7 @@ class Requests:
         which = partial(which_argument, arguments, {}, what, self._owner, LendingPickler)
         made = pickled((initializer, arguments), self._owner, lambda: which() or what, pickler=LendingPickler)
         table = self._script.table([made], {}, initializes=True)
+        self._snapshots.of_initializer = functions_run_by(initializer)
         self.contexts.initializer = travelling(made, self._owner), table
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:

@@ -39,6 +39,7 @@ class ModuleSnapshots:
     def __init__(self, owner: Owner | None) -> None:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
+        self.of_initializer: set[layout.Route] = set()  # The functions that it runs.
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -129,6 +130,7 @@ class ModuleSnapshots:
             changed_results={parts[key]: each for key, each in script.changed_among(parts.keys()).items()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
             files={number: path for number, each in opaque if (path := self._file_of(each))},
+            of_initializer=self.of_initializer,
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

@@ -12,20 +12,20 @@ import sys
 import threading
 from collections.abc import Iterable, Iterator, Set
 from contextlib import suppress
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import islice
-from types import CodeType, FrameType, ModuleType
+from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
-from tasksprint.worker.caller_code.owners import Owner
-from tasksprint.worker.caller_code.resolved_paths import Code, called_from
+from tasksprint.worker.caller_code.owners import Owner, route_to
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import CONTAINER_ITEMS, global_at, length, objects_in
+from tasksprint.worker.pickling.layout import CONTAINER_ITEMS, Route, global_at, length, objects_in
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
@@ -181,6 +181,16 @@ def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
             yield id(holder), POSITIONS
         with suppress(Exception):  # The methods of the base classes do not fill in a missing key.
             yield id(holder), id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key))
+
+
+def functions_run_by(function: Any) -> set[Route]:
+    """Return a function of the user's, and those that it may call."""
+    function = function.func if type(function) is partial else function
+    function, receivers = (function.__func__, [function.__self__]) if type(function) is MethodType else (function, [])
+    if type(function) is not FunctionType or not is_user_scope(function.__globals__):
+        return set()
+    start = Code(function.__code__, function.__globals__, by_parameter(function.__code__, receivers, ()))
+    return set(map(route_to, islice(called_from([start]), CALLED_MAX)))
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

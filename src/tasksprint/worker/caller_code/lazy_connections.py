@@ -1,22 +1,47 @@
 """Lets a worker open its own connection, or another object that cannot be sent, where a module does so on first use.
 
 The field may be its own flag, as in `if cls.link is None:`. It then needs no warning. A separate flag, as in
-`if not cls.ready:`, must also stay blank. Release 0.4 copies such a flag, so its setup is repeated only if it does
-nothing but open connections, which are called *links* here.
+`if not cls.ready:` or `if time() > expires:`, must also stay blank. Release 0.4 copies such a flag, so its setup is
+repeated only if the initializer calls it, or if it does nothing but open or configure connections, which are called
+*links* here.
 
-`one_time_setups` deals with the flags that are plain globals or attributes of `self`.
+`one_time_setups` deals with the other setups whose flags are plain globals or attributes of `self`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import dropwhile
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.resolved_paths import is_followed
-from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags
+from tasksprint.worker.caller_code.owners import route_to
+from tasksprint.worker.caller_code.resolved_paths import Code, is_followed
+from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags, warn
 from tasksprint.worker.pickling import layout, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, RETURNS
+from tasksprint.worker.pickling.effects import ASSIGNS, DROPS, RETURNS, Effect
 from tasksprint.worker.pickling.layout import Step
+
+
+def left_to_initializer(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
+    """Return those of one object's flags that must stay blank, so that the initializer opens a link."""
+    records, left = setup_flags.users.records, set[Step]()
+
+    def has_link(flag: Flag) -> bool:
+        if (part := records.part(flag.number, flag.step)) is None:
+            return False
+        items = (records.part(part, step) for step in records[part].fields if flag.is_container)
+        return not all(is_sendable(each) for each in (part, *items) if each is not None)
+
+    for flag in flags if records.hints.of_initializer else ():
+        for setup in setup_flags.blocks(flag):
+            if route_to(setup.function) not in records.hints.of_initializer or not setup.fills(flag):
+                continue
+            links = [each for each in flags if setup.fills(each) and has_link(each)]
+            if links or any(_configures(records, flag, *each) for each in setup.steps()):
+                # The setup would add to the script's lists and counters. It simply replaces its other results.
+                grown = (it for it in flags if type(it.blank) in (list, int, float) and setup.changes_field(it))
+                left.update(each.step for each in (flag, *links, *grown))
+    return left
 
 
 def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
@@ -26,7 +51,8 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     # The hints say nothing about an object that the script has made after the snapshot.
     parts = {step: it for step, it in found if it is not None and it in records.snapshot.records}
     unsent = {step: it for step, it in parts.items() if records[it].kind >= graph.OBJECT and not is_sendable(it)}
-    if not (links := [each for each in flags if each.step in unsent]):
+    links = [each for each in flags if each.step in unsent]
+    if not (links or (flags and any(_is_link(records, flags[0], it) for it in records[flags[0].number].fields))):
         return left
     # A class that holds its own instance. A worker makes another one, whose `__init__` must not be skipped.
     is_singleton = any(
@@ -37,14 +63,34 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     for flag in (each for each in flags if each.step not in unsent):
         blocks = list(setup_flags.blocks(flag))
         setups = [each for each in blocks if each.fills(flag)]
-        only_open = setups and all(_only_opens(each, flag, links, is_singleton=is_singleton) for each in setups)
-        if only_open and not (setup_flags.is_chosen(flag, setups) or setup_flags.is_seen_early(flag, blocks)):
+        only_open = setups and all(_only_opens(records, it, flag, links, is_singleton=is_singleton) for it in setups)
+        is_unchosen = only_open and not setup_flags.is_chosen(flag, setups)
+        if is_unchosen and not setup_flags.is_seen_early(flag, blocks, has_link=True):
             left.add(flag.step)
             for link in (it for it in links if it.step in guards and any(each.fills(it) for each in setups)):
                 guards[link.step] += blocks
         elif is_singleton and any(map(_new_instance, setups)):
             guards.clear()  # The new instance would skip its setup, so the user needs the warning.
+        elif lost := [it for it in setups if any(_configures(records, flag, *each) for each in it.steps())]:
+            warn(records, lost[0].function)
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
+
+
+def _is_link(records: graph.Records, flag: Flag, step: Step) -> bool:
+    """Return whether a field beside a flag holds a handle or a library's client in the script."""
+    if (part := records.part(flag.number, step)) is None:
+        return False
+    return records[part].kind in (graph.OPAQUE, graph.OBJECT) and type(records[part].content) is not int
+
+
+def _configures(records: graph.Records, flag: Flag, code: Code, effect: Effect) -> bool:
+    """Return whether an effect assigns something in a link beside a flag, where the link's record does not show it."""
+    return effect.action == ASSIGNS and any(
+        _is_link(records, flag, step)
+        and inner not in records[records.part(flag.number, step) or 0].fields
+        and flag._replace(step=step, blank=None).is_on(code, effect.path)
+        for step, inner in zip(effect.path, effect.path[1:], strict=False)
+    )
 
 
 def _is_like_new(records: graph.Records, number: int) -> bool:
@@ -55,13 +101,18 @@ def _is_like_new(records: graph.Records, number: int) -> bool:
 def _is_reopened(setup_flags: SetupFlags, link: Flag, blocks: list[Block]) -> bool:
     """Return whether the module's code fills a field before it reads it, and the script has not chosen it."""
     getters = [each.function for each in blocks if each.fills(link)]
-    is_filled = bool(getters) and all(map(is_followed, getters)) and not setup_flags.is_seen_early(link, blocks)
+    is_filled = bool(getters) and all(map(is_followed, getters))
+    is_filled = is_filled and not setup_flags.is_seen_early(link, blocks, has_link=True)
     return (is_filled or transient.has_cached_property(link.holder, link.step)) and not setup_flags.is_chosen(link, [])
 
 
-def _only_opens(setup: Block, flag: Flag, links: list[Flag], *, is_singleton: bool) -> bool:
+def _only_opens(records: graph.Records, setup: Block, flag: Flag, links: list[Flag], *, is_singleton: bool) -> bool:
     """Return whether a setup changes nothing but its flag, some of the links, and the new instance of a singleton."""
-    function, others = setup.function, setup.other_changes(flag)
+
+    def closes(change: tuple[Code, Effect]) -> bool:  # A worker has no old link to close.
+        return change[1].action == DROPS and any(link.is_on(change[0], change[1].path) for link in links)
+
+    function, others = setup.function, list(dropwhile(closes, setup.other_changes(flag)))
     # A link's method may act outside the process, and release 0.4 does not repeat it. That is allowed here only if the
     # function returns the link, because 0.4 had no link to return, so working programs do not depend on that function.
     results = [each.path for each in function.effects if each.action == RETURNS]
@@ -70,6 +121,7 @@ def _only_opens(setup: Block, flag: Flag, links: list[Flag], *, is_singleton: bo
     return bool(others) and all(
         (code is function and each.path[0] == instance)
         or any(link.is_on(code, each.path) for link in (links if each.action == ASSIGNS else returned))
+        or _configures(records, flag, code, each)
         for code, each in others
     )
 

@@ -42,21 +42,31 @@ class Fields(NamedTuple):
 def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     """Return the fields that a setup has filled in the script, and will fill in this worker."""
     users, (number, holder, own, *_) = setup_flags.users, fields
+    record = users.records[number]
     steps = {step for step in fields.changed if _has_run(users.records, number, own, step)}
-    if len(keys := {step for step in steps if type(step) is not str}) > NEW_KEYS_MAX:
-        steps -= keys
+    # A counter or a time that starts at zero is taken for a flag only if it guards a connection.
+    zeros = {it for it in fields.changed if type(own.get(it)) in (int, float) and not own[it] and record.fields[it]}
+    for found in (steps, zeros):
+        if len(keys := {step for step in found if type(step) is not str}) > NEW_KEYS_MAX:
+            found -= keys
+
+    def flags_at(found: set[Step]) -> list[Flag]:
+        return [Flag(number, holder, step, own.get(step, MISSING)) for step in found]
+
+    initialized = lazy_connections.left_to_initializer(setup_flags, flags_at(steps | zeros), fields.is_sendable)
+    steps, zeros = steps - initialized, zeros - initialized
     # The fields that stay blank, the flags that a block tests, and the fields that such a block can set.
     left, tested, filled = set[Step](), set[Step](), set[Step]()
     for flag, setup in _plain_setups(users, fields, steps):
         tested.add(flag)
         left |= _results_left(users, fields, setup, flag)
         filled.update(setup.results if setup.fills(flag) else ())
-    flags = [Flag(number, holder, step, own.get(step, MISSING)) for step in steps - (filled & (left | tested))]
-    reopened = lazy_connections.left_blank(setup_flags, flags, fields.is_sendable)
+    flags = flags_at(steps - (filled & (left | tested)))
+    reopened = lazy_connections.left_blank(setup_flags, flags + flags_at(zeros - left), fields.is_sendable)
     # Release 0.4 also leaves a field blank after `if link is not None: link.close()`, and programs may rely on that.
     for step in (left & tested) - filled - reopened:
         users.records.report(number, step, "the script has set it, and a worker starts without it")
-    left |= reopened
+    left |= reopened | initialized
     return left.union(it.step for it in flags if it.step not in left | tested and setup_flags.stays_blank(it))
 
 

@@ -26,6 +26,7 @@ from tasksprint.worker.caller_code.object_graph import Records
 from tasksprint.worker.caller_code.resolved_paths import (
     Code,
     Instance,
+    by_parameter,
     is_output,
     is_user_scope,
     needs_no_argument,
@@ -67,6 +68,9 @@ class Block(NamedTuple):
         """Return whether the block assigns a field, other than to reset it as a function that closes something does."""
         return any(it.action == ASSIGNS and not it.is_reset and flag.is_on(code, it.path) for code, it in self.steps())
 
+    def changes_field(self, flag: Flag) -> bool:
+        return any(it.action in (ASSIGNS, DROPS) and flag.is_on(code, it.path) for code, it in self.steps())
+
     def other_changes(self, flag: Flag) -> list[tuple[Code, Effect]]:
         """Return what the block changes apart from its flag. If the flag holds data, its assignment is included."""
         is_compared = not any(it.action == TESTS and flag.is_on(self.function, it.path) for it in self.effects)
@@ -107,14 +111,18 @@ class Flag(NamedTuple):
         """Whether the holder is a dict or an instance, which code may read as a whole."""
         return not issubclass(type(self.holder), type | FunctionType | ModuleType)
 
+    def has_method(self, code: Code) -> bool:
+        """Return whether some code is in the class that holds the field, in that of the instance, or in a base."""
+        kind = self.holder if issubclass(type(self.holder), type) else type(self.holder)
+        name = f"{code.scope['__name__']}:{code.code.co_qualname}"
+        return any(name.startswith(f"{each.__module__}:{each.__qualname__}.") for each in kind.__mro__)
+
     def is_on(self, code: Code, path: Path) -> bool:
         """Return whether a path in some code leads to the field, or through it."""
         if self.step not in path:
             return False
-        kinds = self.holder.__mro__ if issubclass(type(self.holder), type) else ()
-        name = f"{code.scope['__name__']}:{code.code.co_qualname}"
-        is_method = any(name.startswith(f"{each.__module__}:{each.__qualname__}.") for each in kinds)
-        if is_method and path[0] in ("type", *code.code.co_varnames[:1]):
+        is_class = issubclass(type(self.holder), type)
+        if is_class and path[0] in ("type", *code.code.co_varnames[:1]) and self.has_method(code):
             return True
         found, at = code.objects_on(path), path.index(self.step)
         return found[at] is self.holder or (self.is_container and found[at + 1] is self.blank)
@@ -205,7 +213,7 @@ class SetupFlags:
             each.changes.keys() & {_DATA, _OTHER}
             or users.records.roots.keys() & each.changes.get(_REGISTRY, ())  # The script has entries of its own there.
             or (self._initializer and each.may_overrule(self._initializer))
-            or users.may_have_input(each.function, each.effects, has_self=issubclass(type(flag.holder), type))
+            or users.may_have_input(each.function, each.effects, has_self=bool(each.function.bound))
             for each in blocks
         )
         if has_setter or is_mixed or len(lacking) < len(blocks):
@@ -218,10 +226,13 @@ class SetupFlags:
             warn(self.users.records, blocks[0].function)
         return not is_seen
 
-    def is_seen_early(self, flag: Flag, blocks: list[Block]) -> bool:
-        """Return whether the script uses a flag, or a function may read it before a setup has run."""
+    def is_seen_early(self, flag: Flag, blocks: list[Block], *, has_link: bool = False) -> bool:
+        """Return whether the script uses a flag, or a function may read it before a setup has run.
+
+        If the holder `has_link`, the script is taken to use an instance for its methods, and not to read all of it.
+        """
         users, uses, route = self.users, self.users.records.uses, self._route(flag)
-        whole = route[:-1] if flag.is_in_data else route
+        whole = route[:-1] if flag.is_in_data and not (has_link and type(flag.step) is str) else route
         # The script's running code may have added to a container.
         names = uses.mentioned if flag.is_container else uses.in_functions
         readers = (it for step in {whole[-1], flag.step} for it in self._functions_with(step))
@@ -230,6 +241,8 @@ class SetupFlags:
 
     def blocks(self, flag: Flag) -> Iterator[Block]:
         for code in self._functions_with(flag.step):
+            if flag.has_method(code):
+                code.bound = by_parameter(code.code, [flag.holder], ())
             lines = {each.lines.start for each in code.effects if flag.is_read_by(code, each)}
             for line in lines.intersection(each.lines.start for each in code.effects if each.action == TESTS):
                 block = Block(code, effects.guarded_at(code.code, line), {}, {code.code})
