@@ -121,3 +121,17 @@ def test_a_module_that_the_script_imports_after_its_first_call_replaces_its_sett
             print(ex.submit(importlib.import_module("money").run).result())
     """
     assert script(tmp_path, text).stdout == "4\n"
+
+
+def test_a_module_that_is_only_a_large_literal_is_not_disassembled(tmp_path):
+    (tmp_path / "table.py").write_text(
+        f"from __future__ import annotations\nP = { {str(at): at for at in range(5000)} }"
+    )
+    text = """
+        import dis, table, tasksprint
+        steps, decode = [], dis.get_instructions
+        dis.get_instructions = lambda code: (steps.append(each) or each for each in decode(code))
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: len(table.P)).result(), len(steps) < 5000)
+    """
+    assert script(tmp_path, text).stdout == "5000 True\n"

@@ -1,6 +1,7 @@
 """The one reader of what code does gives the same answers however Python compiles the statements."""
 
 import asyncio.base_events
+import importlib
 import textwrap
 
 import pytest
@@ -71,3 +72,14 @@ def test_each_attribute_that_a_large_module_assigns_is_listed():
     for code in bytecode.nested(asyncio.base_events.__loader__.get_code("asyncio.base_events")):
         assigned = {step.argval for step in bytecode.steps_of(code) if step.opname == "STORE_ATTR"}
         assert assigned <= {each.path[-1] for each in effects.of(code) if each.action == ASSIGNS}
+
+
+@pytest.mark.parametrize("name", ["asyncio", "asyncio.base_events", "os", "pytest", "tasksprint.executor.executor"])
+def test_the_imports_are_found_without_reading_the_code_after_them(name):
+    for code in bytecode.nested(importlib.import_module(name).__loader__.get_code(name)):
+        assert bytecode.imported_by(code, name) == [it.path for it in effects.of(code, name) if it.action == IMPORTS]
+
+
+def test_a_function_is_read_once_whatever_its_package():
+    (_, code) = bytecode.nested(compiled("def f(): return g()"))
+    assert effects.of(code, "package") is effects.of(code)

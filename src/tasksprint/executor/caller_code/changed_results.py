@@ -32,11 +32,10 @@ def find(called: Iterable[Code], own_codes: Mapping[CodeType, tuple[Any, bool]],
     found, settings, changes = set[int](), set[int](), _Changes()
 
     def ids_on(code: Code, is_own: bool, path: Path) -> Set[int]:
-        if changes.is_copy(code, path):
-            return set()
+        direct, *returned = (among & set(map(id, each[1:])) for each in changes.objects_on(code, path))
         # A global of the script may hold a getter's result, and so does the attribute of a cached property.
-        ways = changes.objects_on(code, path)[0 if is_own or _has_cached_property(code, path) else 1 :]
-        return among & {id(it) for each in ways for it in each[1:]}
+        ids = set[int]().union(*returned, direct if direct and (is_own or _has_cached_property(code, path)) else ())
+        return set() if ids and changes.is_copy(code, path) else ids
 
     for code in called if among else ():
         matters = partial(ids_on, code, code.code in own_codes)

@@ -32,7 +32,9 @@ def left_to_initializer(setup_flags: SetupFlags, flags: list[Flag], is_sendable:
         items = (records.part(part, step) for step in records[part].fields if flag.is_container)
         return not all(is_sendable(each) for each in (part, *items) if each is not None)
 
-    for flag in flags if records.hints.of_initializer else ():
+    if not (records.hints.of_initializer and (any(map(has_link, flags)) or _are_beside_link(records, flags))):
+        return left
+    for flag in flags:
         for setup in setup_flags.blocks(flag):
             if route_to(setup.function) not in records.hints.of_initializer or not setup.fills(flag):
                 continue
@@ -52,7 +54,7 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     parts = {step: it for step, it in found if it is not None and it in records.snapshot.records}
     unsent = {step: it for step, it in parts.items() if records[it].kind >= graph.OBJECT and not is_sendable(it)}
     links = [each for each in flags if each.step in unsent]
-    if not (links or (flags and any(_is_link(records, flags[0], it) for it in records[flags[0].number].fields))):
+    if not (links or _are_beside_link(records, flags)):
         return left
     # A class that holds its own instance. A worker makes another one, whose `__init__` must not be skipped.
     is_singleton = any(
@@ -74,6 +76,10 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
         elif lost := [it for it in setups if any(_configures(records, flag, *each) for each in it.steps())]:
             warn(records, lost[0].function)
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
+
+
+def _are_beside_link(records: graph.Records, flags: list[Flag]) -> bool:
+    return any(_is_link(records, flag, step) for flag in flags[:1] for step in records[flag.number].fields)
 
 
 def _is_link(records: graph.Records, flag: Flag, step: Step) -> bool:

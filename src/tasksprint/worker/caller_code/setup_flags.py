@@ -243,8 +243,10 @@ class SetupFlags:
         for code in self._functions_with(flag.step):
             if flag.has_method(code):
                 code.bound = by_parameter(code.code, [flag.holder], ())
-            lines = {each.lines.start for each in code.effects if flag.is_read_by(code, each)}
-            for line in lines.intersection(each.lines.start for each in code.effects if each.action == TESTS):
+            tests = {each.lines.start for each in code.effects if each.action == TESTS}
+            for line in {
+                it.lines.start for it in code.effects if it.lines.start in tests and flag.is_read_by(code, it)
+            }:
                 block = Block(code, effects.guarded_at(code.code, line), {}, {code.code})
                 for kind, target in (_changed_by(*each, flag) for each in _steps(code, block.effects, block.entered)):
                     block.changes.setdefault(kind, set()).add(target)

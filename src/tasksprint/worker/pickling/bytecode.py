@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import dis
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 
 from tasksprint.worker.pickling.module_locations import is_library
@@ -17,6 +18,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 ANY_GLOBAL, ANY_CLASS = "*", "*class"
 
 _CACHED = 4_096
+_STORE_BYTES = 8  # An import's variable is stored by the next instruction, which has at most three prefixes.
 _ASSIGNS = ("STORE_GLOBAL", "DELETE_GLOBAL")
 _LOOKUPS = frozenset(["globals", "eval", "exec"])
 _PICKLE_LIBRARIES = frozenset(["pickle", "cloudpickle", "dill", "joblib", "torch"])
@@ -32,7 +34,8 @@ def nested(code: CodeType) -> Iterator[CodeType]:
 
 
 def _operands(code: CodeType, *operations: str) -> frozenset[str]:
-    steps = (step for each in nested(code) for step in dis.get_instructions(each))
+    codes = (each for each in nested(code) if any(has_operation(each, it) for it in operations))
+    steps = (step for each in codes for step in dis.get_instructions(each))
     return frozenset(step.argval for step in steps if step.opname in operations)
 
 
@@ -83,7 +86,7 @@ def names_in(code: CodeType) -> frozenset[str]:
 
 
 def uses_hash(function: CodeType) -> bool:
-    return "hash" in _operands(function, "LOAD_GLOBAL")
+    return "hash" in names_in(function) and "hash" in _operands(function, "LOAD_GLOBAL")
 
 
 @lru_cache(_CACHED)
@@ -94,22 +97,32 @@ def globals_assigned(code: CodeType) -> frozenset[str]:
 @lru_cache(_CACHED)
 def imports(code: CodeType, package: str) -> frozenset[str]:
     """Return the names of all modules that the code may import. Relative imports are resolved against `package`."""
-    importing = (each for each in nested(code) if dis.opmap["IMPORT_NAME"] in each.co_code[::2])
+    importing = (each for each in nested(code) if has_operation(each, "IMPORT_NAME"))
     return frozenset(name for each in importing for name in direct_imports(each, package))
 
 
 @lru_cache(_CACHED)
 def direct_imports(code: CodeType, package: str) -> frozenset[str]:
     """Return the part of `imports` that is not inside the code's functions and classes."""
-    steps = steps_of(code)
-    found = {name for at in range(len(steps)) for name, _ in imported_at(steps, at, package)}
+    found = {name for name, _ in imported_by(code, package)}
     return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
+
+
+def imported_by(code: CodeType, package: str) -> list[tuple[str, str]]:
+    """Return `imported_at` for all instructions. Those after the last import are not decoded, since that is slow."""
+    last = 2 * max(code.co_code[::2].rfind(dis.opmap[each]) for each in ("IMPORT_NAME", "IMPORT_FROM"))
+    steps = steps_of(code, end=last + _STORE_BYTES)
+    return [each for at in range(len(steps)) for each in imported_at(steps, at, package)]
+
+
+def has_operation(code: CodeType, name: str) -> bool:
+    return dis.opmap[name] in code.co_code[::2]
 
 
 def stored_repeatedly(codes: Iterable[CodeType]) -> set[str]:
     """Return the globals that some code assigns in a function, in a loop, or in more than one place."""
     counts = Counter[str]()
-    for code in (it for it in codes if it.co_name == "<module>" or dis.opmap["STORE_GLOBAL"] in it.co_code[::2]):
+    for code in (it for it in codes if it.co_name == "<module>" or has_operation(it, "STORE_GLOBAL")):
         steps = steps_of(code)
         loops = [range(step.argval, step.offset) for step in steps if "JUMP_BACKWARD" in step.opname]
         for step in (it for it in steps if it.opname in ("STORE_NAME", *_ASSIGNS)):
@@ -128,8 +141,9 @@ def has_loop(code: CodeType) -> bool:
     return any("JUMP_BACKWARD" in step.opname for step in dis.get_instructions(code))
 
 
-def steps_of(code: CodeType) -> list[dis.Instruction]:
-    return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+def steps_of(code: CodeType, end: float = math.inf) -> list[dis.Instruction]:
+    steps = takewhile(lambda step: step.offset <= end, dis.get_instructions(code))
+    return [step for step in steps if step.opname != "EXTENDED_ARG"]
 
 
 def imported_at(steps: list[dis.Instruction], at: int, package: str) -> list[tuple[str, str]]:
@@ -138,7 +152,7 @@ def imported_at(steps: list[dis.Instruction], at: int, package: str) -> list[tup
         return []
     level, taken, name = (step.argval for step in steps[at - 2 : at + 1])
     module = ".".join(filter(None, [package.rsplit(".", level - 1)[0] if level else "", name]))
-    stores = (step.argval for step in steps[at:] if step.opname.startswith("STORE_"))
+    stores = (step.argval for step in map(steps.__getitem__, range(at, len(steps))) if step.opname.startswith("STORE_"))
     variables = (each[0] if isinstance(each, tuple) else each for each in stores)
     if taken == ("*",):
         return [(module, "*")]

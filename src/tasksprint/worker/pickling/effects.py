@@ -14,7 +14,7 @@ from inspect import CO_VARARGS, CO_VARKEYWORDS
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling.bytecode import globals_assigned, imported_at, steps_of
+from tasksprint.worker.pickling.bytecode import globals_assigned, has_operation, imported_at, steps_of
 
 # A path stands for an expression such as `a.b["c"]()`. It has a variable, and then the names of attributes, keys in
 # tuples of their own, and RESULT. If the expression does not start with a variable, the path starts with "", with
@@ -77,7 +77,7 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
 
     What it does with `a if b else c`, or with `a or c`, is listed for `a` and for `c`.
     """
-    return _of(code, package)
+    return _of(code, package if package and has_operation(code, "IMPORT_NAME") else "")
 
 
 @lru_cache(4_096)
@@ -147,7 +147,8 @@ def guarded_at(code: CodeType, line: int) -> list[Effect]:
 
 def guarded_lines(code: CodeType) -> set[int]:
     """Return the lines of a module that are under `if __name__ == "__main__":`."""
-    return {line for each in of(code) if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
+    found = of(code) if "__name__" in code.co_names and "__main__" in code.co_consts else ()
+    return {line for each in found if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
 
 
 def globals_replaced(values: Iterable[Any], namespace: dict[str, Any]) -> set[str]:
