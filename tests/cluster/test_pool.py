@@ -18,6 +18,7 @@ import psutil
 import pytest
 from tests.cluster.harness import running_cluster
 from tests.cluster.pool_calls import count_calls, fail, hold, hold_at_150, make_pool, square, square_or_die
+from tests.cluster.running import script
 from tests.programs.witness import has_exited
 from tests.waiting import TIMEOUT_S, wait_until
 
@@ -271,3 +272,20 @@ def test_work_survives_a_killed_client_and_terminate_ends_the_job(tmp_path):
             await asyncio.to_thread(wait_until_gone, worker)
 
     asyncio.run(scenario())
+
+
+def test_a_module_may_keep_the_pool_among_its_settings(tmp_path):
+    (tmp_path / "lab.py").write_text(
+        "import types\nA, B = {}, types.SimpleNamespace()\ndef ask(): return A['rate'], B.rate"
+    )
+    text = """
+        import lab, tasksprint
+        with tasksprint.Pool(1) as pool:
+            lab.A["pool"] = lab.B.pool = pool
+            lab.A["rate"] = lab.B.rate = 2
+            print(pool.apply(lab.ask))
+            lab.A["rate"] = lab.B.rate = 3
+            print(pool.apply(lab.ask))
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(2, 2)\n(3, 3)\n", "")

@@ -244,7 +244,8 @@ class ModuleObjects:
         is_namespace = node.kind in (graph.ROOT, graph.NAMED) and node.place is None
         items: dict[Step, Any] = {}
         for step, each in found.items():
-            if is_namespace and _is_left_alone(value, str(step), each, self.script):
+            is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
+            if is_pool or (is_namespace and _is_left_alone(value, str(step), each, self.script)):
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
@@ -372,6 +373,11 @@ def _is_plain_def(function: FunctionType) -> bool:
     return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
 
 
+@layout.once_per_class
+def _is_own_pool(kind: type) -> bool:
+    return layout.is_of_executor(kind) and kind.__name__ in ("Executor", "Pool")
+
+
 def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
     kind, made_by = type(value), layout.library_name(type(value))
@@ -384,8 +390,8 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
         return True
-    if made_by == "Pool" or (kind.__name__ == "Pool" and layout.is_of_executor(kind)) or issubclass(kind, Executor):
-        return True  # No call uses the pool that runs it.
+    if made_by == "Pool" or issubclass(kind, Executor):  # Calls cannot use the script's processes or threads.
+        return True
     with suppress(ValueError):  # A file may have been detached.
         if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:
             return True  # A `with` statement has left it behind.
