@@ -39,7 +39,7 @@ def collect(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> Fingerp
 @lru_cache(16)
 def _collect(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> Fingerprints:
     modules = {name: Module(file, folders, code, "", {}) for name, file, folders, code, _ in versions}
-    if not any(map(MachineQueries(_code_of(modules)).globals_of, modules)):
+    if not any(map(MachineQueries(_code_of(modules)).has_any, modules)):
         return {}
     found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)

@@ -41,7 +41,7 @@ class HashedData:
 
     def _hashing(self, top: Route) -> list[Link]:
         """Return the statements of a global's module that use it, and have called `hash` in a fresh import."""
-        calls = self._imported().get((graph.HASHING, top[0]), ()) if self._code.has_name("hash") else ()
+        calls = self._imported().get((graph.HASHING, top[0]), ()) if any(self._code.modules_with("hash")) else ()
         used = (each for each in links(str(top[0])) if top in each.used) if calls else ()
         return [each for each in used if any(each.span[0] <= it < each.span[1] for it in calls)]
 

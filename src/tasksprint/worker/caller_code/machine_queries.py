@@ -32,7 +32,7 @@ from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, 
 from typing import Any
 
 from tasksprint.worker.caller_code.resolved_paths import Code, needs_no_argument
-from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
+from tasksprint.worker.caller_code.statements import Origins, source_of
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.effects import RESULT, Effect
@@ -58,42 +58,56 @@ _ASKED_FOR_DATA = (
 
 
 class MachineQueries:
-    """Reads each of the user's modules once, when it is first asked about.
+    """Reads only the statements from which a global is computed, because a package may be large.
 
     With `varies`, which says whether a global differs in each import, it finds the queries about the process instead.
     """
 
     def __init__(self, code: UserCode, varies: Callable[[Route], object] | None = None) -> None:
         self._code, self._varies, self._queries = code, varies, _CLOCKS if varies else _QUERIES
-        self._found: dict[str, set[str]] = {}
+        self._known: dict[Route, bool] = {}
 
-    def globals_of(self, module: str) -> set[str]:
-        """Return the globals, including functions, whose statements contain a query or use another such global."""
-        if module in self._found or module not in sys.modules:
-            return self._found.get(module, set())
-        found = self._found[module] = set()
-        tree, origins = parsed(module)
-        if tree is None:
-            found.update(layout.own_dict(sys.modules[module]))
-            return found
+    def has_any(self, module: str) -> bool:
+        return any(self.is_asked((module, name)) for name in source_of(module).statements)
+
+    def is_asked(self, top: Route) -> bool:
+        """Return whether the statements of a global or a function contain a query, or use another such global."""
+        waiting, seen = [top], {top}
+        for each in waiting:
+            if self._known.get(each) or (each not in self._known and self._has_query(each)):
+                self._known[top] = True
+                return True
+            if each not in self._known:
+                waiting += (new := set(self._inputs(each)) - seen)
+                seen |= new
+        self._known |= dict.fromkeys(seen, False)
+        return False
+
+    def _has_query(self, top: Route) -> bool:
+        source, nodes = source_of(module := str(top[0])), _nodes_of(top)
+        called = {node.func for node in nodes if isinstance(node, ast.Call)}
+        is_unread = source.tree is None and top[1] in layout.own_dict(sys.modules.get(module))
+        return is_unread or any(self._asks(node, module, source.origins, is_called=node in called) for node in nodes)
+
+    def _inputs(self, top: Route) -> Iterator[Route]:
+        """Yield the globals of the user's modules that may pass the result of a query on to another."""
+        origins, used = source_of(module := str(top[0])).origins, set[Route]()
         for variable, (origin, name) in origins.items():
-            exported = self.globals_of(origin) if origin in self._code.modules else set()
-            found.update(exported if name == "*" else [variable] if name in exported else ())
-        for statement in tree.body * 2:  # A function may use one that is defined after it.
-            nodes = list(_executed(statement))
-            called = {node.func for node in nodes if isinstance(node, ast.Call)}
-            if any(self._asks(node, module, origins, is_called=node in called) for node in nodes):
-                found.update(bound_by(statement))
-        return found
+            if origin in self._code.modules and (name == "*" or variable == top[1]):
+                yield origin, top[1] if name == "*" else name
+        for node in _nodes_of(top):
+            if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
+                used.add((holder.__name__, node.attr))
+            elif isinstance(node, ast.Name):
+                used.add((module, node.id))
+        for each in (it for it in used if it[0] in self._code.modules):
+            value = layout.global_at(str(each[0]), str(each[1]))  # A `SystemRandom` has no state that could vary.
+            if not self._varies or callable(value) or is_draw(value) or self._varies(each):
+                yield each
 
     def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
         if isinstance(node, ast.Call):
             return self._is_query(node, module, origins)
-        if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
-            if self._passes_on(holder.__name__, node.attr):
-                return True
-        elif isinstance(node, ast.Name) and self._passes_on(module, node.id):
-            return True
         is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
         if _is_among(value, self._queries) or (is_callable and _home(value) == "tempfile"):
             return True
@@ -116,12 +130,6 @@ class MachineQueries:
         kinds = {_type_of(each, module, origins) for each in arguments}
         # An optional text is a detail, as in `arrow.now("UTC")`.
         return _gets_no_data(function, kinds) or (kinds <= {str, bool} and needs_no_argument(function))
-
-    def _passes_on(self, module: str, name: str) -> bool:
-        if module not in self._code.modules or name not in self.globals_of(module):
-            return False
-        value = layout.global_at(module, name)  # A `SystemRandom` has no state that could vary.
-        return not self._varies or callable(value) or is_draw(value) or bool(self._varies((module, name)))
 
     def _asks_path(self, method: ast.AST, module: str, origins: Origins) -> bool:
         if not isinstance(method, ast.Attribute) or method.attr not in _OF_PATHS:
@@ -219,8 +227,11 @@ def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
     return layout.global_at(origin, name) if name else sys.modules.get(origin, MISSING)
 
 
-def _executed(statement: ast.stmt) -> Iterator[ast.AST]:
-    """Yield the nodes of a statement, without the methods that neither a class nor its constructor runs."""
-    for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
-        if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
-            yield from ast.walk(part)
+def _nodes_of(top: Route) -> list[ast.AST]:
+    """Return the nodes of a global's statements, without the methods that neither a class nor its constructor runs."""
+    found: list[ast.AST] = []
+    for statement in source_of(str(top[0])).statements.get(top[1], ()):
+        for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
+            if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
+                found += ast.walk(part)
+    return found

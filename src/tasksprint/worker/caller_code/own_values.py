@@ -121,7 +121,7 @@ class OwnValues:
         return self._environment() == (self._first_variables, True)
 
     def overruled(self) -> list[Kept]:
-        return self._related.overrule(is_local=self.is_local())
+        return self._related.overrule(self.is_local)
 
     def _is_of_script(self, field: Difference) -> bool:
         """Return whether the script has sent a fresh import that has its value. It sends one only to remote workers."""
@@ -254,9 +254,12 @@ class OwnValues:
         is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
-        imported = self._imported(None, hash_seed=int(is_large))
-        is_different = _field(imported, field.route, field.step) not in (None, present)
-        return is_different and graph.REFUSED not in imported
+        imports = (
+            self._imported(None, seed) for seed in range(1 + is_large)
+        )  # This process may have one of the seeds.
+        return any(
+            _field(it, field.route, field.step) not in (None, present) and graph.REFUSED not in it for it in imports
+        )
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
@@ -298,7 +301,7 @@ class OwnValues:
         from tasksprint.worker.caller_code.machine_queries import MachineQueries
 
         self._queries = self._queries or MachineQueries(self.code)
-        return field.top in self._queries.globals_of(str(field.route[0]))
+        return bool(self._queries.is_asked(field.top_route))
 
     def _is_of_machine(self, field: Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""

@@ -106,7 +106,7 @@ class ProcessData:
 
     def is_hashed(self, top: Route) -> bool:
         """Return whether a global's group is computed with `hash`, so that the script's is not valid here."""
-        return self._code.has_name("hash") and self._group(top).is_hashed
+        return any(self._code.modules_with("hash")) and self._group(top).is_hashed
 
     def _group(self, top: Route) -> _Group:
         if top not in self._groups:
@@ -116,7 +116,7 @@ class ProcessData:
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
             is_hashed = any(self._varying(each) and self._hashed.is_workers(each) for each in members)
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
-            asks = (name in self._queries.globals_of(str(module)) for module, name in members)
+            asks = map(self._queries.is_asked, members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
@@ -132,7 +132,7 @@ class ProcessData:
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
         is_tied = found.is_of_process and self._is_tied(found, copied)
-        for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
+        for number in () if is_tied else self._unsent():
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
                 self._records.report(number, None, "it differs in each import, and is too large to send")
@@ -162,8 +162,9 @@ class ProcessData:
                 is_tied |= may_be_name(field.value) and not is_shared
         return is_tied
 
-    def _is_unsent(self, number: int) -> bool:
-        return (record := self._records[number]).kind == graph.LEAF and record.content[1] is None
+    def _unsent(self) -> list[int]:
+        leaves = [number for number, each in self._records.snapshot.records.items() if each.kind == graph.LEAF]
+        return [it for it in leaves if self._records[it].kind == graph.LEAF and self._records[it].content[1] is None]
 
     def _is_touched(self, top: Route) -> bool:
         """Return whether the script's version may have changes, and is valid in a worker."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
@@ -71,7 +71,7 @@ class RelatedValues:
         """Return whether a global is computed from one that differs in each import."""
         return bool(self._kept) and not self._kept.keys().isdisjoint(inputs_of(route))
 
-    def overrule(self, *, is_local: bool) -> list[Kept]:
+    def overrule(self, is_local: Callable[[], bool]) -> list[Kept]:
         """Return the kept fields that must get the script's value after all."""
         starts, self._taken = self._taken, {}
         if not (starts and self._kept):
@@ -82,7 +82,7 @@ class RelatedValues:
             items = [route for route in self._kept if kind == RANDOM and is_item(route)]
             fields = [*items, *(route for route, each in self._kept.items() if yields_to(each.value) <= kind)]
             routes |= self._reached((route for route in starts if starts[route] == kind), fields)
-        if not is_local and any(_is_path(self._kept[each].value) for each in routes if not is_item(each)):
+        if not is_local() and any(_is_path(self._kept[each].value) for each in routes if not is_item(each)):
             return []  # The script's directory would not exist.
         self._overruled.update(routes)
         self._names = {route: each for route, each in self._names.items() if route not in routes}

@@ -6,7 +6,7 @@ import ast
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from importlib.util import resolve_name
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,6 +21,14 @@ _SCOPES = (*_DEFINITIONS, ast.Lambda, *_COMPREHENSIONS)
 Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
+class Source(NamedTuple):
+    """A module's source. The names of local variables and of classes' attributes are blank, unlike those of globals."""
+
+    tree: ast.Module | None  # None if it cannot be read.
+    origins: Origins
+    statements: dict[Any, list[ast.stmt]]  # Those that assign each global, or something in it.
+
+
 class Link(NamedTuple):
     """The globals of one statement, each with its module."""
 
@@ -33,8 +41,7 @@ class Link(NamedTuple):
 
 def using(top: Route, code: UserCode) -> list[Link]:
     """Return the statements of all imported modules that use a global."""
-    text = str(top[1]).encode(errors="ignore")
-    modules = (name for name, each in code.modules.items() if name in sys.modules and text in each.code)
+    modules = (name for name in code.modules_with(str(top[1])) if name in sys.modules)
     return [each for name in modules for each in links(name) if top in each.used]
 
 
@@ -51,7 +58,7 @@ def linked(starts: Iterable[Route], is_member: Callable[[Route], bool], code: Us
 @cache  # A worker restarts for another version of a module.
 def links(module: str) -> list[Link]:
     """Return a link for each statement of an imported module, and one for each imported global and its origin."""
-    tree, origins = parsed(module)
+    tree, origins, _ = source_of(module)
     body = tree.body if tree else []
     definitions = {each.name: each for each in body if isinstance(each, _DEFINITIONS)}
     found = [Link({(module, name), origin}, set(), set()) for name, origin in origins.items()]
@@ -68,7 +75,7 @@ def links(module: str) -> list[Link]:
         for node in nodes:
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in uncalled:
                 nodes += ast.walk(uncalled.pop(node.func.id))
-        bound: set[Route] = {(module, name) for name in bound_by(statement)}
+        bound: set[Route] = {(module, name) for name in _bound_by(statement)}
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
         inputs = set(globals_in(ast.walk(value) if value else ()))
         decorators = getattr(statement, "decorator_list", [])
@@ -86,20 +93,26 @@ def _at_import(node: ast.AST) -> Iterator[ast.AST]:
         yield from () if is_function and isinstance(child, ast.stmt) else _at_import(child)
 
 
-def parsed(module: str) -> tuple[ast.Module | None, Origins]:
-    """Return the source of a module, or None if that cannot be read, and what it imports.
-
-    The names of local variables and of classes' attributes are blank, so that none is taken for a global.
-    """
+def source_of(module: str) -> Source:
     namespace = layout.own_dict(sys.modules.get(module))
+    return _parsed(namespace.get("__file__"), namespace.get("__package__"), id(namespace.get("__spec__")))
+
+
+@lru_cache(128)
+def _parsed(file: str | None, package: str | None, identity: int) -> Source:
+    """`identity` is only part of the cache key, and changes when the module is reloaded."""
     with suppress(OSError, SyntaxError, ValueError):
-        tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
-        _blank_local_names(tree)
-        return tree, dict(_origins(tree, namespace.get("__package__")))
-    return None, {}
+        tree, statements = ast.parse(Path(file).read_bytes() if file else ""), dict[Any, list[ast.stmt]]()
+        nodes = _blank_local_names(tree)
+        for statement in tree.body:
+            for name in set(_bound_by(statement)):
+                statements.setdefault(name, []).append(statement)
+        return Source(tree, dict(_origins(nodes, package)), statements)
+    return Source(None, {}, {})
 
 
-def _blank_local_names(tree: ast.Module) -> None:
+def _blank_local_names(tree: ast.Module) -> list[ast.AST]:
+    """Return all nodes, to save the caller a walk."""
     waiting: list[tuple[ast.AST, set[str]]] = [(tree, set())]
     for node, local in waiting:
         inner = local
@@ -121,10 +134,11 @@ def _blank_local_names(tree: ast.Module) -> None:
                 name.id = name.id if name.id in shared else ""
         # A default is evaluated outside of its function.
         waiting += ((it, local if isinstance(it, ast.arguments) else inner) for it in ast.iter_child_nodes(node))
+    return [node for node, _ in waiting]
 
 
-def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
-    for node in ast.walk(tree):
+def _origins(nodes: list[ast.AST], package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
+    for node in nodes:
         for each in node.names if isinstance(node, ast.Import) else ():
             name = each.name if each.asname else each.name.partition(".")[0]
             yield each.asname or name, (name, "")
@@ -135,7 +149,7 @@ def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple
                     yield each.asname or (module + "*" if each.name == "*" else each.name), (module, each.name)
 
 
-def bound_by(node: ast.AST) -> Iterator[str]:
+def _bound_by(node: ast.AST) -> Iterator[str]:
     """Yield the globals that a statement assigns, or whose attributes or items it assigns."""
     if isinstance(node, _DEFINITIONS):
         yield node.name
@@ -147,4 +161,4 @@ def bound_by(node: ast.AST) -> Iterator[str]:
         yield from [node.id] if isinstance(node, ast.Name) and node.id else ()
     else:
         for child in ast.iter_child_nodes(node):
-            yield from bound_by(child)
+            yield from _bound_by(child)

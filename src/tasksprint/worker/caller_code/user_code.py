@@ -15,7 +15,7 @@ import marshal
 import math
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
@@ -97,9 +97,10 @@ class UserCode:
         """Return the functions and methods of a module."""
         return _functions_in(self.modules[module].code)
 
-    def has_name(self, name: str) -> bool:
-        """Return whether one of the modules uses this name, in a function or at its top."""
-        return any(name in _names_in(each.code) for each in self.modules.values() if name.encode() in each.code)
+    def modules_with(self, name: str) -> Iterator[str]:
+        """Yield the modules that use a name, in a function or at their top."""
+        text = name.encode(errors="ignore")
+        return (module for module, each in self.modules.items() if text in each.code and name in _names_in(each.code))
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
