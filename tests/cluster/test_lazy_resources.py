@@ -274,8 +274,19 @@ GUARDED = {
     "global": "LINK, READY = None, False\ndef start(path):\n global LINK, READY\n if READY: return\n {}\n READY = True",
     "own flag": "LINK = None\ndef start(path):\n global LINK\n if LINK is None: {}",
     "class": "class C: ready, link = False, None\ndef start(path):\n if not C.ready: {}; C.ready = True",
-    "dict": "STATE = {{}}\ndef start(path):\n if STATE: return\n STATE['name'] = 'a'; {}",
 }
+
+
+def initialized(folder, kind, body, answer, initializer="lab.start"):
+    module = f"import sqlite3\nOPTIONS = {{'a': 1}}\n{GUARDED[kind].format(body)}\ndef ask(): return {answer}"
+    (folder / "lab.py").write_text(module)
+    text = f"""
+        import functools, lab, tasksprint
+        lab.start("a")
+        with tasksprint.Executor(1, initializer={initializer}, initargs=["a"]) as ex:
+            print(ex.submit(lab.ask).result())
+    """
+    return script(folder, text)
 
 
 @pytest.mark.parametrize(
@@ -284,36 +295,25 @@ GUARDED = {
         ("global", "LINK", "lab.start"),
         ("own flag", "LINK", "lambda path: lab.start(path)"),
         ("class", "C.link", "functools.partial(lab.start)"),
-        ("dict", "STATE['link']", "lab.start"),
     ],
 )
-def test_the_initializer_repeats_a_setup_that_opens_a_connection_and_does_more(tmp_path, kind, link, initializer):
-    body = f"{link} = sqlite3.connect(path); {link}.execute('create temp table t as select 1'); OPTIONS['b'] = 2"
-    module = f"import sqlite3\nOPTIONS = {{}}\n{GUARDED[kind].format(body)}\n"
-    (tmp_path / "lab.py").write_text(f"{module}def ask(): return list({link}.execute('select * from t')), OPTIONS")
-    text = f"""
-        import functools, lab, tasksprint
-        lab.OPTIONS["a"] = 1
-        lab.start("a")
-        with tasksprint.Executor(1, initializer={initializer}, initargs=["a"]) as ex:
-            print(ex.submit(lab.ask).result())
-    """
-    done = script(tmp_path, text)
-    assert (done.stdout, done.stderr) == ("([(1,)], {'a': 1, 'b': 2})\n", "")
+def test_the_initializer_repeats_a_setup_that_only_prepares_a_connection(tmp_path, kind, link, initializer):
+    body = f"{link} = sqlite3.connect(path); {link}.execute('create temp table t as select 1')"
+    done = initialized(tmp_path, kind, body, f"list({link}.execute('select * from t'))", initializer)
+    assert (done.stdout, done.stderr) == ("[(1,)]\n", "")
 
 
-def test_the_initializer_does_not_repeat_a_setup_that_only_loads_data(tmp_path):
-    module = "import os\nDATA, READY = None, False\ndef start():\n global DATA, READY\n"
-    (tmp_path / "lab.py").write_text(
-        f"{module} if not READY: DATA, READY = os.listdir('in'), True\ndef ask(): return DATA"
-    )
-    text = """
-        import lab, os, tasksprint
-        os.mkdir("in"); lab.start(); os.rmdir("in")
-        with tasksprint.Executor(1, initializer=lab.start) as ex:
-            print(ex.submit(lab.ask).result())
-    """
-    assert script(tmp_path, text).stdout == "[]\n"
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("more", "answer"),
+    [
+        ("OPTIONS['a'] *= 2", "LINK or OPTIONS['a']"),
+        ("LINK.execute('create table t as select 2')", "next(sqlite3.connect('a').execute('select * from t'))[0]"),
+    ],
+)
+def test_it_does_not_if_the_setup_also_changes_data_or_no_function_needs_the_connection(tmp_path, more, answer):
+    done = initialized(tmp_path, "global", f"LINK = sqlite3.connect(path); {more}", answer)
+    assert (done.stdout, done.stderr.count("let the initializer reset its flag")) == ("2\n", 1)
 
 
 @pytest.mark.warns
@@ -330,15 +330,27 @@ def test_a_counter_beside_a_connection_keeps_the_scripts_value(tmp_path):
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
-@pytest.mark.warns
-def test_a_warning_names_a_queue_of_connections_that_is_empty_in_a_worker(tmp_path):
-    kinds = {"fifo": "queue.Queue()", "lifo": "queue.LifoQueue()", "deque": "collections.deque()", "set": "set()"}
-    text = "import collections, queue\nIDLE = {}\ndef ask(): add = IDLE.{}; add({})"
-    adds = {"deque": "append", "set": "add"}
-    modules = {name: text.format(kind, adds.get(name, "put"), CONNECT) for name, kind in kinds.items()}
-    modules["full"] = f"import queue\nIDLE = queue.Queue(); IDLE.put({CONNECT})\ndef ask(): IDLE.put(IDLE.get())"
-    stderr = ask_modules(tmp_path, modules).stderr
-    assert [name for name in modules if f"RuntimeWarning: of_{name}.IDLE" in stderr] == [*kinds]
+POOL = f"""
+import collections, queue
+class Pool:
+ def __init__(self): self.idle, self.count = queue.Queue(), 0
+ def take(self):
+  if self.count < 1:
+   self.count += 1
+   return {CONNECT}
+  return self.idle.get_nowait()
+pool = Pool()
+def size(): return pool.count
+def ask(): pool.idle.put(pool.take())
+"""
+
+
+def test_a_connection_pool_does_not_count_the_scripts_connections(tmp_path):
+    as_deque = POOL.replace("queue.Queue", "collections.deque").replace("get_nowait", "pop").replace("put", "append")
+    of_data = POOL.replace(CONNECT, "[]") + "def ask(): pool.idle.put(pool.take()); return pool.idle.qsize()"
+    modules = {"fifo": POOL, "lifo": POOL.replace(".Queue", ".LifoQueue"), "deque": as_deque, "data": of_data}
+    done = ask_modules(tmp_path, modules)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
 @pytest.mark.warns

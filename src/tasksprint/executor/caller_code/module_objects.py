@@ -15,7 +15,6 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property
-from queue import Queue
 from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
@@ -167,9 +166,7 @@ class ModuleObjects:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
             parent, step = self.root(value.__module__), value.__qualname__
             holder = self.nodes[parent]
-        is_items = step == "queue" and issubclass(type(holder.value), Queue)  # Those of a queue are the user's.
-        is_internal = holder.is_internal if is_items else holder.hides_parts
-        node = NumberedObject(value, graph.LEAF, parent, step, holder.root, is_internal)
+        node = NumberedObject(value, graph.LEAF, parent, step, holder.root, holder.hides_parts)
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.

@@ -2,16 +2,18 @@
 
 The field may be its own flag, as in `if cls.link is None:`. It then needs no warning. A separate flag, as in
 `if not cls.ready:` or `if time() > expires:`, must also stay blank. Release 0.4 copies such a flag, so its setup is
-repeated only if the initializer calls it, or if it does nothing but open or configure connections, which are called
-*links* here.
+repeated only if it does nothing but open or configure connections, which are called *links* here. The counter of a
+connection pool stays blank too, because a worker would otherwise wait for links that it does not have.
 
 `one_time_setups` deals with the other setups whose flags are plain globals or attributes of `self`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from itertools import dropwhile
+from queue import Queue
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.owners import route_to
@@ -23,38 +25,29 @@ from tasksprint.worker.pickling.layout import Step
 
 
 def left_to_initializer(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
-    """Return those of one object's flags that must stay blank, so that the initializer opens a link."""
+    """Return those of one object's flags and links that stay blank for a setup that the initializer calls.
+
+    If that setup does nothing but open links which other code uses, then the initializer is there to get those links.
+    """
     records, left = setup_flags.users.records, set[Step]()
-
-    def has_link(flag: Flag) -> bool:
-        if (part := records.part(flag.number, flag.step)) is None:
-            return False
-        items = (records.part(part, step) for step in records[part].fields if flag.is_container)
-        return not all(is_sendable(each) for each in (part, *items) if each is not None)
-
-    if not (records.hints.of_initializer and (any(map(has_link, flags)) or _are_beside_link(records, flags))):
-        return left
-    for flag in flags:
+    unsent = _unsent(records, flags, is_sendable) if records.hints.of_initializer else {}
+    links = [each for each in flags if each.step in unsent]
+    for flag in flags if links else ():
         for setup in setup_flags.blocks(flag):
-            if route_to(setup.function) not in records.hints.of_initializer or not setup.fills(flag):
-                continue
-            links = [each for each in flags if setup.fills(each) and has_link(each)]
-            if links or any(_configures(records, flag, *each) for each in setup.steps()):
-                # The setup would add to the script's lists and counters. It simply replaces its other results.
-                grown = (it for it in flags if type(it.blank) in (list, int, float) and setup.changes_field(it))
-                left.update(each.step for each in (flag, *links, *grown))
+            if route_to(setup.function) in records.hints.of_initializer and setup.fills(flag):
+                used = [each for each in links if setup.fills(each) and setup_flags.is_used_outside(each, setup)]
+                if used and _only_opens(records, setup, flag, links, needed=used):
+                    left.update(each.step for each in (flag, *used))
     return left
 
 
 def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
     """Return those of one object's flags that a worker can keep blank without a warning."""
     records, left = setup_flags.users.records, set[Step]()
-    found = ((each.step, records.part(each.number, each.step)) for each in flags)
-    # The hints say nothing about an object that the script has made after the snapshot.
-    parts = {step: it for step, it in found if it is not None and it in records.snapshot.records}
-    unsent = {step: it for step, it in parts.items() if records[it].kind >= graph.OBJECT and not is_sendable(it)}
+    unsent = _unsent(records, flags, is_sendable)
     links = [each for each in flags if each.step in unsent]
-    if not (links or _are_beside_link(records, flags)):
+    has_client = any(_is_link(records, it, step) for it in flags[:1] for step in records[it.number].fields)
+    if not (links or has_client or any(type(each.blank) is int for each in flags)):
         return left
     # A class that holds its own instance. A worker makes another one, whose `__init__` must not be skipped.
     is_singleton = any(
@@ -66,8 +59,9 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
         blocks = list(setup_flags.blocks(flag))
         setups = [each for each in blocks if each.fills(flag)]
         only_open = setups and all(_only_opens(records, it, flag, links, is_singleton=is_singleton) for it in setups)
-        is_unchosen = only_open and not setup_flags.is_chosen(flag, setups)
-        if is_unchosen and not setup_flags.is_seen_early(flag, blocks, has_link=True):
+        is_unseen = only_open and not setup_flags.is_seen_early(flag, blocks, has_link=True)
+        is_count = any(_counts_links(records, flag, each, is_sendable) for each in setups)
+        if (is_unseen or is_count) and not setup_flags.is_chosen(flag, setups):
             left.add(flag.step)
             for link in (it for it in links if it.step in guards and any(each.fills(it) for each in setups)):
                 guards[link.step] += blocks
@@ -78,8 +72,24 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
 
 
-def _are_beside_link(records: graph.Records, flags: list[Flag]) -> bool:
-    return any(_is_link(records, flag, step) for flag in flags[:1] for step in records[flag.number].fields)
+def _unsent(records: graph.Records, flags: list[Flag], is_sendable: Callable[[int], bool]) -> dict[Step, int]:
+    found = ((each.step, records.part(each.number, each.step)) for each in flags)
+    # The hints say nothing about an object that the script has made after the snapshot.
+    parts = {step: it for step, it in found if it is not None and it in records.snapshot.records}
+    return {step: it for step, it in parts.items() if records[it].kind >= graph.OBJECT and not is_sendable(it)}
+
+
+def _counts_links(records: graph.Records, flag: Flag, setup: Block, is_sendable: Callable[[int], bool]) -> bool:
+    """Return whether a setup's function uses a queue beside its counter, whose items this worker does not get."""
+    for step in setup.function.code.co_names if type(flag.blank) is int else ():
+        part, own = records.part(flag.number, step), layout.follow(flag.holder, [step])
+        if part is not None and issubclass(type(own), Queue):
+            part, own = records.part(part, "queue"), layout.follow(own, ["queue"])
+        if part is not None and type(own) in (deque, list) and not own:
+            items = (records.part(part, at) for at in records[part].fields)
+            if records[part].kind == graph.OPAQUE or not all(is_sendable(it) for it in items if it is not None):
+                return True
+    return False
 
 
 def _is_link(records: graph.Records, flag: Flag, step: Step) -> bool:
@@ -112,7 +122,15 @@ def _is_reopened(setup_flags: SetupFlags, link: Flag, blocks: list[Block]) -> bo
     return (is_filled or transient.has_cached_property(link.holder, link.step)) and not setup_flags.is_chosen(link, [])
 
 
-def _only_opens(records: graph.Records, setup: Block, flag: Flag, links: list[Flag], *, is_singleton: bool) -> bool:
+def _only_opens(
+    records: graph.Records,
+    setup: Block,
+    flag: Flag,
+    links: list[Flag],
+    *,
+    needed: Sequence[Flag] = (),
+    is_singleton: bool = False,
+) -> bool:
     """Return whether a setup changes nothing but its flag, some of the links, and the new instance of a singleton."""
 
     def closes(change: tuple[Code, Effect]) -> bool:  # A worker has no old link to close.
@@ -120,9 +138,9 @@ def _only_opens(records: graph.Records, setup: Block, flag: Flag, links: list[Fl
 
     function, others = setup.function, list(dropwhile(closes, setup.other_changes(flag)))
     # A link's method may act outside the process, and release 0.4 does not repeat it. That is allowed here only if the
-    # function returns the link, because 0.4 had no link to return, so working programs do not depend on that function.
+    # link is `needed`, or the function returns it. Release 0.4 had no link, so such a program did not work there.
     results = [each.path for each in function.effects if each.action == RETURNS]
-    returned = [link for link in links if any(link.is_on(function, path) for path in results)]
+    returned = [link for link in links if link in needed or any(link.is_on(function, path) for path in results)]
     instance = _new_instance(setup) if is_singleton else None
     return bool(others) and all(
         (code is function and each.path[0] == instance)

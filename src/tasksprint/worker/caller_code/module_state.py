@@ -14,7 +14,7 @@ import io
 import marshal
 import pickle
 import sys
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -269,8 +269,6 @@ class ModuleState:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
-        elif type(own := self._objects[number]) in (deque, set) and not own:  # An empty one could have been sent.
-            self._records.report(number, None, f"its items cannot be sent, because {record.content}")
         elif not (record.is_whole or number in self._files.moved):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]

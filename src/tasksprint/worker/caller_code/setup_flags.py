@@ -68,9 +68,6 @@ class Block(NamedTuple):
         """Return whether the block assigns a field, other than to reset it as a function that closes something does."""
         return any(it.action == ASSIGNS and not it.is_reset and flag.is_on(code, it.path) for code, it in self.steps())
 
-    def changes_field(self, flag: Flag) -> bool:
-        return any(it.action in (ASSIGNS, DROPS) and flag.is_on(code, it.path) for code, it in self.steps())
-
     def other_changes(self, flag: Flag) -> list[tuple[Code, Effect]]:
         """Return what the block changes apart from its flag. If the flag holds data, its assignment is included."""
         is_compared = not any(it.action == TESTS and flag.is_on(self.function, it.path) for it in self.effects)
@@ -172,6 +169,11 @@ class SetupFlags:
     def is_chosen(self, flag: Flag, setups: list[Block]) -> bool:
         """Return whether the script assigns a field, or calls a setter for it other than the setups."""
         return self.users.is_among(self._route(flag), self.users.records.uses.written) or self._has_setter(flag, setups)
+
+    def is_used_outside(self, flag: Flag, setup: Block) -> bool:
+        users, route = self.users, self._route(flag)
+        is_in_script = users.is_among(route, users.records.uses.in_functions)
+        return is_in_script or any(each.code not in setup.entered for each in users.functions(route))
 
     def _has_setter(self, flag: Flag, setups: list[Block]) -> bool:
         setters = {each.code for each in self.users.setters_of(self._route(flag), is_container=flag.is_container)}
@@ -276,9 +278,11 @@ def _reads_early(code: Code, flag: Flag, blocks: list[Block]) -> bool:
 
 
 def warn(records: Records, function: Code) -> None:
+    is_skipped = owners.route_to(function) in records.hints.of_initializer
+    remedy = "let the initializer reset its flag first" if is_skipped else "call it in an initializer instead"
     records.warn(
         f"the script has run the one-time setup in {function.scope['__name__']}.{function.code.co_name}, and the "
-        "workers may not have all of its effects, or may have them twice: call it in an initializer instead"
+        f"workers may not have all of its effects, or may have them twice: {remedy}"
     )
 
 
