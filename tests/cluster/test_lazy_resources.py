@@ -550,3 +550,16 @@ def test_the_ids_and_the_notes_of_a_reopened_client_cause_no_warning(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("usual usual\nusual usual usual\n", "")
+
+
+def test_a_client_that_follows_the_executors_environment_causes_no_warning(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import sqlite3{CONFIGURED}")
+    text = """
+        import lab, os, tasksprint
+        lab.ask()
+        with tasksprint.Executor(1, environment={"FILE": "of_workers.db"}) as ex:
+            ex.submit(lab.ask).result()
+        print(os.path.exists("of_workers.db"))
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")

@@ -280,8 +280,8 @@ def test_a_module_may_keep_the_pool_among_its_settings(tmp_path):
     )
     text = """
         import lab, tasksprint
-        with tasksprint.Pool(1) as pool:
-            lab.A["pool"] = lab.B.pool = pool
+        with tasksprint.Pool(1) as pool, tasksprint.Executor(1) as ex:
+            lab.A["pool"], lab.B.pool = pool, ex
             lab.A["rate"] = lab.B.rate = 2
             print(pool.apply(lab.ask))
             lab.A["rate"] = lab.B.rate = 3

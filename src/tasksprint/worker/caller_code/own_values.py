@@ -254,12 +254,9 @@ class OwnValues:
         is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
-        imports = (
-            self._imported(None, seed) for seed in range(1 + is_large)
-        )  # This process may have one of the seeds.
-        return any(
-            _field(it, field.route, field.step) not in (None, present) and graph.REFUSED not in it for it in imports
-        )
+        # A `hash` is the same in the first import if this process has its seed.
+        imports = (it for seed in range(1 + is_large) if graph.REFUSED not in (it := self._imported(None, seed)))
+        return any(_field(each, field.route, field.step) not in (None, present) for each in imports)
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""

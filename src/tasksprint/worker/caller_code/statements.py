@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -95,13 +96,16 @@ def _at_import(node: ast.AST) -> Iterator[ast.AST]:
 
 def source_of(module: str) -> Source:
     namespace = layout.own_dict(sys.modules.get(module))
-    return _parsed(namespace.get("__file__"), namespace.get("__package__"), id(namespace.get("__spec__")))
+    with suppress(OSError):
+        file = namespace.get("__file__")
+        return _parsed(file, namespace.get("__package__"), file and os.stat(file).st_ctime_ns)
+    return Source(None, {}, {})
 
 
-@lru_cache(128)
-def _parsed(file: str | None, package: str | None, identity: int) -> Source:
-    """`identity` is only part of the cache key, and changes when the module is reloaded."""
-    with suppress(OSError, SyntaxError, ValueError):
+@lru_cache(32)
+def _parsed(file: str | None, package: str | None, changed_ns: int | None) -> Source:
+    """`changed_ns` is only part of the cache key."""
+    with suppress(SyntaxError, ValueError):
         tree, statements = ast.parse(Path(file).read_bytes() if file else ""), dict[Any, list[ast.stmt]]()
         nodes = _blank_local_names(tree)
         for statement in tree.body:

@@ -152,7 +152,7 @@ def imported_at(steps: list[dis.Instruction], at: int, package: str) -> list[tup
         return []
     level, taken, name = (step.argval for step in steps[at - 2 : at + 1])
     module = ".".join(filter(None, [package.rsplit(".", level - 1)[0] if level else "", name]))
-    stores = (step.argval for step in map(steps.__getitem__, range(at, len(steps))) if step.opname.startswith("STORE_"))
+    stores = (step.argval for step in steps[at:] if step.opname.startswith("STORE_"))
     variables = (each[0] if isinstance(each, tuple) else each for each in stores)
     if taken == ("*",):
         return [(module, "*")]
