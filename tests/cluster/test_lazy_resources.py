@@ -3,6 +3,7 @@
 import textwrap
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 ENDING = """
@@ -190,15 +191,16 @@ IN_MODULES = {
 }
 
 
-def ask_modules(folder, modules, line=""):
+def ask_modules(folder, modules, line="", options="1", **variables):
     for name, text in modules.items():
         (folder / f"of_{name}.py").write_text(f"import functools, sqlite3, threading\n{text}")
     names = ", ".join(f"of_{name}" for name in modules)
     text = f"import tasksprint, {names}\n{line}\nfirst = {{each: each.ask() for each in [{names}]}}\n"
-    text += "with tasksprint.Executor(1) as ex:\n found = {each: ex.submit(each.ask) for each in first}\n"
+    text += f"with tasksprint.Executor({options}) as ex:\n found = {{each: ex.submit(each.ask) for each in first}}\n"
     return script(
         folder,
         text + "print([it.__name__ for it in first if found[it].exception() or found[it].result() != first[it]])",
+        **variables,
     )
 
 
@@ -563,3 +565,10 @@ def test_a_client_that_follows_the_executors_environment_causes_no_warning(tmp_p
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_a_module_opens_its_own_on_a_machine_that_shares_no_files(tmp_path):
+    modules = {"by_age": BY_AGE, "renewed": RENEWED, "pool": POOL}
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        done = ask_modules(tmp_path, modules, options=repr(cluster.address), **cluster.variables)
+    assert (done.stdout, done.stderr) == ("[]\n", "")

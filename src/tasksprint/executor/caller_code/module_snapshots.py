@@ -39,7 +39,7 @@ class ModuleSnapshots:
     def __init__(self, owner: Owner | None) -> None:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
-        self.of_initializer: set[layout.Route] = set()  # The functions that it runs.
+        self.of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         self._reset(1)
 
     def _reset(self, generation: int) -> None:

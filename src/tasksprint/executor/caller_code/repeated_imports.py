@@ -26,7 +26,7 @@ USER_MODULES_READ = 50  # The user modules are read breadth first, starting with
 PLUGIN_MODULES = 40  # A library with more modules is repeated only if the script imports it and never uses its name.
 # Nearly every library imports these, so that says nothing about it.
 _COMMON = frozenset(["numpy", "packaging", "six", "typing_extensions", "attr", "attrs", "_cython", "cython_runtime"])
-_READING = "LOAD_NAME", "LOAD_GLOBAL"
+_GLOBAL_LOADS = "LOAD_NAME", "LOAD_GLOBAL"
 
 
 def repeated_imports(script: ScriptCode, modules: UserModules) -> dict[str, set[str]]:
@@ -122,10 +122,12 @@ def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[str, st
     """
     if (code := code_on_disk(name)) is None:
         return set(), []
-    namespace, guarded, hosts, entered = vars(sys.modules[name]), effects.guarded_lines(code), set(), set()
+    namespace = vars(sys.modules[name])
     package = namespace.get("__package__") or ""
-    if not any(bytecode.has_operation(each, it) for each in bytecode.nested(code) for it in _READING):
-        return set(), [(*each, True) for each in bytecode.imported_by(code, package)]  # It may be a huge literal.
+    # A module that reads no global acts on nothing. It may be a large table, which takes seconds to disassemble.
+    if not any(bytecode.has_operation(each, it) for each in bytecode.nested(code) for it in _GLOBAL_LOADS):
+        return set(), [(*each, True) for each in bytecode.imported_by(code, package)]
+    guarded, hosts, entered = effects.guarded_lines(code, package), set(), set()
     executed = [it for it in effects.of(code, package) if it.lines.start not in guarded]
     imports = [each.path for each in executed if each.action == effects.IMPORTS]
     origins = {variable: module_of(full_name) for full_name, variable in imports}

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from itertools import dropwhile
+from itertools import dropwhile, pairwise
 from queue import Queue
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -27,10 +27,10 @@ from tasksprint.worker.pickling.layout import Step
 def left_to_initializer(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
     """Return those of one object's flags and links that stay blank for a setup that the initializer calls.
 
-    If that setup does nothing but open links which other code uses, then the initializer is there to get those links.
+    The setup must do nothing but open links that other code uses. Without them, the initializer would have no effect.
     """
     records, left = setup_flags.users.records, set[Step]()
-    unsent = _unsent(records, flags, is_sendable) if records.hints.of_initializer else {}
+    unsent = _link_records(records, flags, is_sendable) if records.hints.of_initializer else {}
     links = [each for each in flags if each.step in unsent]
     for flag in flags if links else ():
         for setup in setup_flags.blocks(flag):
@@ -44,10 +44,10 @@ def left_to_initializer(setup_flags: SetupFlags, flags: list[Flag], is_sendable:
 def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable[[int], bool]) -> set[Step]:
     """Return those of one object's flags that a worker can keep blank without a warning."""
     records, left = setup_flags.users.records, set[Step]()
-    unsent = _unsent(records, flags, is_sendable)
+    unsent = _link_records(records, flags, is_sendable)
     links = [each for each in flags if each.step in unsent]
-    has_client = any(_is_link(records, it, step) for it in flags[:1] for step in records[it.number].fields)
-    if not (links or has_client or any(type(each.blank) is int for each in flags)):
+    clients = (_client_record(records, it, step) for it in flags[:1] for step in records[it.number].fields)
+    if not (links or any(type(each.blank) is int for each in flags) or any(clients)):
         return left
     # A class that holds its own instance. A worker makes another one, whose `__init__` must not be skipped.
     is_singleton = any(
@@ -72,7 +72,8 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
 
 
-def _unsent(records: graph.Records, flags: list[Flag], is_sendable: Callable[[int], bool]) -> dict[Step, int]:
+def _link_records(records: graph.Records, flags: list[Flag], is_sendable: Callable[[int], bool]) -> dict[Step, int]:
+    """Return the record of each blank field whose value in the script cannot be sent."""
     found = ((each.step, records.part(each.number, each.step)) for each in flags)
     # The hints say nothing about an object that the script has made after the snapshot.
     parts = {step: it for step, it in found if it is not None and it in records.snapshot.records}
@@ -80,7 +81,7 @@ def _unsent(records: graph.Records, flags: list[Flag], is_sendable: Callable[[in
 
 
 def _counts_links(records: graph.Records, flag: Flag, setup: Block, is_sendable: Callable[[int], bool]) -> bool:
-    """Return whether a setup's function uses a queue beside its counter, whose items this worker does not get."""
+    """Return whether a flag is a counter, and its setup's function uses a queue whose items cannot be sent."""
     for step in setup.function.code.co_names if type(flag.blank) is int else ():
         part, own = records.part(flag.number, step), layout.follow(flag.holder, [step])
         if part is not None and issubclass(type(own), Queue):
@@ -92,20 +93,22 @@ def _counts_links(records: graph.Records, flag: Flag, setup: Block, is_sendable:
     return False
 
 
-def _is_link(records: graph.Records, flag: Flag, step: Step) -> bool:
-    """Return whether a field beside a flag holds a handle or a library's client in the script."""
+def _client_record(records: graph.Records, flag: Flag, step: Step) -> graph.Record | None:
+    """Return the record of another field of a flag's holder, if it has a handle or a library's client."""
     if (part := records.part(flag.number, step)) is None:
-        return False
-    return records[part].kind in (graph.OPAQUE, graph.OBJECT) and type(records[part].content) is not int
+        return None
+    record = records[part]
+    has_class = type(record.content) is int  # The record of an object that can be rebuilt refers to its class.
+    return record if record.kind in (graph.OPAQUE, graph.OBJECT) and not has_class else None
 
 
 def _configures(records: graph.Records, flag: Flag, code: Code, effect: Effect) -> bool:
-    """Return whether an effect assigns something in a link beside a flag, where the link's record does not show it."""
+    """Return whether an effect assigns a part that is not sent, in a client that the flag's holder has."""
     return effect.action == ASSIGNS and any(
-        _is_link(records, flag, step)
-        and inner not in records[records.part(flag.number, step) or 0].fields
+        (client := _client_record(records, flag, step))
+        and inner not in client.fields
         and flag._replace(step=step, blank=None).is_on(code, effect.path)
-        for step, inner in zip(effect.path, effect.path[1:], strict=False)
+        for step, inner in pairwise(effect.path)
     )
 
 
@@ -133,18 +136,19 @@ def _only_opens(
 ) -> bool:
     """Return whether a setup changes nothing but its flag, some of the links, and the new instance of a singleton."""
 
-    def closes(change: tuple[Code, Effect]) -> bool:  # A worker has no old link to close.
+    def is_call_on_link(change: tuple[Code, Effect]) -> bool:
         return change[1].action == DROPS and any(link.is_on(change[0], change[1].path) for link in links)
 
-    function, others = setup.function, list(dropwhile(closes, setup.other_changes(flag)))
+    # Calls that come before any other change are for the old link, such as `close`, and a worker has none.
+    function, others = setup.function, list(dropwhile(is_call_on_link, setup.other_changes(flag)))
     # A link's method may act outside the process, and release 0.4 does not repeat it. That is allowed here only if the
     # link is `needed`, or the function returns it. Release 0.4 had no link, so such a program did not work there.
     results = [each.path for each in function.effects if each.action == RETURNS]
-    returned = [link for link in links if link in needed or any(link.is_on(function, path) for path in results)]
+    callable_links = [link for link in links if link in needed or any(link.is_on(function, it) for it in results)]
     instance = _new_instance(setup) if is_singleton else None
     return bool(others) and all(
         (code is function and each.path[0] == instance)
-        or any(link.is_on(code, each.path) for link in (links if each.action == ASSIGNS else returned))
+        or any(link.is_on(code, each.path) for link in (links if each.action == ASSIGNS else callable_links))
         or _configures(records, flag, code, each)
         for code, each in others
     )

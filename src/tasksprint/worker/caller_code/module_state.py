@@ -47,6 +47,8 @@ class _Unavailable(Exception):
 
 
 class ModuleState:
+    """Finds or builds this worker's object for each record, and sets its fields."""
+
     def __init__(self, own_values: OwnValues) -> None:
         self._own_values, self._records = own_values, own_values.records
         self._own = own = Counterparts(self._records)

@@ -115,7 +115,7 @@ class Hints(NamedTuple):
     changed_results: Mapping[int, bool] = {}
     rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
-    of_initializer: Collection[Route] = ()  # The initializer, and the functions that it calls.
+    of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -254,7 +254,7 @@ class OwnValues:
         is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
-        # A `hash` is the same in the first import if this process has its seed.
+        # A large integer may be a `hash`. If this process has the seed 0, only an import with another seed changes it.
         imports = (it for seed in range(1 + is_large) if graph.REFUSED not in (it := self._imported(None, seed)))
         return any(_field(each, field.route, field.step) not in (None, present) for each in imports)
 

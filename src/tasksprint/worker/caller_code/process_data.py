@@ -132,7 +132,7 @@ class ProcessData:
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
         is_tied = found.is_of_process and self._is_tied(found, copied)
-        for number in () if is_tied else self._unsent():
+        for number in () if is_tied else self._oversized_leaves():
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
                 self._records.report(number, None, "it differs in each import, and is too large to send")
@@ -162,7 +162,7 @@ class ProcessData:
                 is_tied |= may_be_name(field.value) and not is_shared
         return is_tied
 
-    def _unsent(self) -> list[int]:
+    def _oversized_leaves(self) -> list[int]:
         leaves = [number for number, each in self._records.snapshot.records.items() if each.kind == graph.LEAF]
         return [it for it in leaves if self._records[it].kind == graph.LEAF and self._records[it].content[1] is None]
 

@@ -109,7 +109,7 @@ class Flag(NamedTuple):
         return not issubclass(type(self.holder), type | FunctionType | ModuleType)
 
     def has_method(self, code: Code) -> bool:
-        """Return whether some code is in the class that holds the field, in that of the instance, or in a base."""
+        """Return whether some code is a method of the holder, which may be a class or an instance."""
         kind = self.holder if issubclass(type(self.holder), type) else type(self.holder)
         name = f"{code.scope['__name__']}:{code.code.co_qualname}"
         return any(name.startswith(f"{each.__module__}:{each.__qualname__}.") for each in kind.__mro__)
@@ -171,6 +171,7 @@ class SetupFlags:
         return self.users.is_among(self._route(flag), self.users.records.uses.written) or self._has_setter(flag, setups)
 
     def is_used_outside(self, flag: Flag, setup: Block) -> bool:
+        """Return whether a function that is not part of a setup uses a field."""
         users, route = self.users, self._route(flag)
         is_in_script = users.is_among(route, users.records.uses.in_functions)
         return is_in_script or any(each.code not in setup.entered for each in users.functions(route))
@@ -231,7 +232,8 @@ class SetupFlags:
     def is_seen_early(self, flag: Flag, blocks: list[Block], *, has_link: bool = False) -> bool:
         """Return whether the script uses a flag, or a function may read it before a setup has run.
 
-        If the holder `has_link`, the script is taken to use an instance for its methods, and not to read all of it.
+        With `has_link`, the holder has a connection, so a function that names the holder is assumed to call its
+        methods, and not to read all its attributes.
         """
         users, uses, route = self.users, self.users.records.uses, self._route(flag)
         whole = route[:-1] if flag.is_in_data and not (has_link and type(flag.step) is str) else route
@@ -243,12 +245,11 @@ class SetupFlags:
 
     def blocks(self, flag: Flag) -> Iterator[Block]:
         for code in self._functions_with(flag.step):
-            if flag.has_method(code):
+            if flag.has_method(code):  # Binding `self` or `cls` lets the block follow a call such as `self.open()`.
                 code.bound = by_parameter(code.code, [flag.holder], ())
             tests = {each.lines.start for each in code.effects if each.action == TESTS}
-            for line in {
-                it.lines.start for it in code.effects if it.lines.start in tests and flag.is_read_by(code, it)
-            }:
+            in_tests = (each for each in code.effects if each.lines.start in tests)
+            for line in {each.lines.start for each in in_tests if flag.is_read_by(code, each)}:
                 block = Block(code, effects.guarded_at(code.code, line), {}, {code.code})
                 for kind, target in (_changed_by(*each, flag) for each in _steps(code, block.effects, block.entered)):
                     block.changes.setdefault(kind, set()).add(target)

@@ -77,6 +77,7 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
 
     What it does with `a if b else c`, or with `a or c`, is listed for `a` and for `c`.
     """
+    # Only imports depend on the package, so other code has one entry in the cache.
     return _of(code, package if package and has_operation(code, "IMPORT_NAME") else "")
 
 
@@ -145,9 +146,9 @@ def guarded_at(code: CodeType, line: int) -> list[Effect]:
     return rest if block[-1].action == RETURNS else block
 
 
-def guarded_lines(code: CodeType) -> set[int]:
+def guarded_lines(code: CodeType, package: str = "") -> set[int]:
     """Return the lines of a module that are under `if __name__ == "__main__":`."""
-    found = of(code) if "__name__" in code.co_names and "__main__" in code.co_consts else ()
+    found = of(code, package) if "__name__" in code.co_names and "__main__" in code.co_consts else ()
     return {line for each in found if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
 
 
