@@ -347,6 +347,12 @@ def ask(): pool.idle.put(pool.take())
 """
 
 
+def test_a_count_of_jobs_that_only_adds_to_its_queue_keeps_the_scripts_value(tmp_path):
+    module = POOL.replace(f"return {CONNECT}", f"self.idle.put({CONNECT})").replace("self.idle.get_nowait()", "None")
+    done = ask_modules(tmp_path, {"lab": module + "def ask(): return size()"}, "of_lab.pool.take()")
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
 def test_a_connection_pool_does_not_count_the_scripts_connections(tmp_path):
     as_deque = POOL.replace("queue.Queue", "collections.deque").replace("get_nowait", "pop").replace("put", "append")
     of_data = POOL.replace(CONNECT, "[]") + "def ask(): pool.idle.put(pool.take()); return pool.idle.qsize()"

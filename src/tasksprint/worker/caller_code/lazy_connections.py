@@ -20,7 +20,7 @@ from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code, is_followed
 from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags, warn
 from tasksprint.worker.pickling import layout, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, DROPS, RETURNS, Effect
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, Effect
 from tasksprint.worker.pickling.layout import Step
 
 
@@ -81,8 +81,9 @@ def _link_records(records: graph.Records, flags: list[Flag], is_sendable: Callab
 
 
 def _counts_links(records: graph.Records, flag: Flag, setup: Block, is_sendable: Callable[[int], bool]) -> bool:
-    """Return whether a flag is a counter, and its setup's function uses a queue whose items cannot be sent."""
-    for step in setup.function.code.co_names if type(flag.blank) is int else ():
+    """Return whether a flag is a counter, and its setup's function takes from a queue whose items cannot be sent."""
+    holders = {each.path[-2] for each in setup.function.effects if each.action == CALLS and each.path[1:]}
+    for step in holders if type(flag.blank) is int else ():
         part, own = records.part(flag.number, step), layout.follow(flag.holder, [step])
         if part is not None and issubclass(type(own), Queue):
             part, own = records.part(part, "queue"), layout.follow(own, ["queue"])
