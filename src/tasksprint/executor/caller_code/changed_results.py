@@ -147,8 +147,7 @@ def _is_bookkeeping(function: Code, change: Effect, parameter: str) -> bool:
         return is_cache and not _is_augmented(function, change)
     if effects.parameters_behind(function.code, change.inputs - {parameter}) - {parameter}:
         return False
-    assigned = {each.path for each in found if each.action == ASSIGNS and each.path[1:]}
-    return _is_augmented(function, change) or any(each.path in assigned for each in tests)
+    return _is_augmented(function, change) or any(it.path[1:] and it.path in function.stores for it in tests)
 
 
 def _may_do_more(method: Code) -> bool:

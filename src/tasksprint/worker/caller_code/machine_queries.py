@@ -73,29 +73,28 @@ class MachineQueries:
     def is_asked(self, top: Route) -> bool:
         """Return whether the statements of a global or a function contain a query, or use another such global."""
         waiting, seen = [top], {top}
-        for each in waiting:
-            if self._known.get(each) or (each not in self._known and self._has_query(each)):
+        for each in (it for it in waiting if self._known.get(it) is not False):
+            if each in self._known or self._has_query(each, nodes := _nodes_of(each)):
                 self._known[top] = True
                 return True
-            if each not in self._known:
-                waiting += (new := set(self._inputs(each)) - seen)
-                seen |= new
+            waiting += (new := set(self._inputs(each, nodes)) - seen)
+            seen |= new
         self._known |= dict.fromkeys(seen, False)
         return False
 
-    def _has_query(self, top: Route) -> bool:
-        source, nodes = source_of(module := str(top[0])), _nodes_of(top)
+    def _has_query(self, top: Route, nodes: list[ast.AST]) -> bool:
+        source = source_of(module := str(top[0]))
         called = {node.func for node in nodes if isinstance(node, ast.Call)}
         is_unread = source.tree is None and top[1] in layout.own_dict(sys.modules.get(module))
         return is_unread or any(self._asks(node, module, source.origins, is_called=node in called) for node in nodes)
 
-    def _inputs(self, top: Route) -> Iterator[Route]:
+    def _inputs(self, top: Route, nodes: list[ast.AST]) -> Iterator[Route]:
         """Yield the globals of the user's modules that may pass the result of a query on to another."""
         origins, used = source_of(module := str(top[0])).origins, set[Route]()
         for variable, (origin, name) in origins.items():
             if origin in self._code.modules and (name == "*" or variable == top[1]):
                 yield origin, top[1] if name == "*" else name
-        for node in _nodes_of(top):
+        for node in nodes:
             if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
                 used.add((holder.__name__, node.attr))
             elif isinstance(node, ast.Name):

@@ -140,6 +140,7 @@ class Records:
         self.snapshot, self.hints, self.uses = Snapshot({}, Intent()), Hints(), Uses()
         self.changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
+        self.oversized: list[int] = []  # The leaves whose pickles the snapshot leaves out.
         self.is_muted = False
         self._postponed: list[_Report] | None = None
 
@@ -156,6 +157,8 @@ class Records:
         for number in new:
             if records[number].kind == ROOT:
                 self.roots.setdefault(records[number].content[0], []).append(number)
+            elif records[number].kind == LEAF and records[number].content[1] is None:
+                self.oversized.append(number)
         return new
 
     def part(self, number: int, step: Step) -> int | None:

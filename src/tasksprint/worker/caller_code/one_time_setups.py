@@ -49,6 +49,8 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     for found in (steps, zeros):
         if len(keys := {step for step in found if type(step) is not str}) > NEW_KEYS_MAX:
             found -= keys
+    if not (steps or zeros):
+        return set()
 
     def flags_at(found: set[Step]) -> list[Flag]:
         return [Flag(number, holder, step, own.get(step, MISSING)) for step in found]

@@ -80,8 +80,8 @@ def _holder(code: Code, path: Path, step: Any) -> Any:
     if path == ("__annotations__",) or function.co_name == "__annotate__":  # The latter is for Python 3.14.
         return _NEW
     if is_local:
-        stores = list({each.arguments for each in code.effects if each[:2] == (effects.ASSIGNS, (variable,))})
-        if len(stores) + (variable in effects.parameters_behind(function, [variable])) != 1:
+        stores = list(code.stores.get((variable,), ()))
+        if len(stores) + (variable in effects.parameters(function)) != 1:
             return None
         if not stores:
             return _self_of(code) if path == function.co_varnames[:1] else None

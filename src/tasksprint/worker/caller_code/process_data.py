@@ -132,9 +132,8 @@ class ProcessData:
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
         is_tied = found.is_of_process and self._is_tied(found, copied)
-        for number in () if is_tied else self._oversized_leaves():
-            root, steps = self._records.path(number)
-            if (self._records[root].content[0], *steps[:1]) in group:
+        for number in () if is_tied else self._records.oversized:
+            if number not in self._records.changes and self._changes.users.route_of(number)[:2] in group:
                 self._records.report(number, None, "it differs in each import, and is too large to send")
                 is_tied = True
         self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
@@ -161,10 +160,6 @@ class ProcessData:
                 is_shared = member in copied or (group.is_drawn and bool(copied)) or group.is_data(field)
                 is_tied |= may_be_name(field.value) and not is_shared
         return is_tied
-
-    def _oversized_leaves(self) -> list[int]:
-        leaves = [number for number, each in self._records.snapshot.records.items() if each.kind == graph.LEAF]
-        return [it for it in leaves if self._records[it].kind == graph.LEAF and self._records[it].content[1] is None]
 
     def _is_touched(self, top: Route) -> bool:
         """Return whether the script's version may have changes, and is valid in a worker."""

@@ -39,6 +39,14 @@ class Code:
         return effects.of(self.code, self.scope.get("__package__") or "")
 
     @cached_property
+    def stores(self) -> dict[Path, set[tuple[Path, ...]]]:
+        """The distinct `arguments` of the assignments to each path."""
+        found: dict[Path, set[tuple[Path, ...]]] = {}
+        for each in (it for it in self.effects if it.action == effects.ASSIGNS):
+            found.setdefault(each.path, set()).add(each.arguments)
+        return found
+
+    @cached_property
     def local_variables(self) -> frozenset[str]:
         return effects.local_variables(self.code)
 

@@ -80,7 +80,7 @@ class UserCode:
         """Unpack archives below `folder`, which the job's other nodes on this machine share."""
         self._folder = os.path.join(folder, UNPACKED)
         self.modules: Mapping[str, Module] = {}
-        self._users: tuple[object, dict[object, list[tuple[str, CodeType]]]] = None, {}  # `modules`, and a cache.
+        self._spelling: dict[str, list[str]] = {}  # For each text, the modules whose marshalled code contains it.
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
         self._moved: dict[str, str] = {}  # Path on the caller's machine → local path.
@@ -99,8 +99,7 @@ class UserCode:
 
     def modules_with(self, name: str) -> Iterator[str]:
         """Yield the modules that use a name, in a function or at their top."""
-        text = name.encode(errors="ignore")
-        return (module for module, each in self.modules.items() if text in each.code and name in _names_in(each.code))
+        return (it for it in self._containing(name) if name in _names_in(self.modules[it].code))
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
@@ -108,18 +107,14 @@ class UserCode:
 
     def functions_with(self, name: object) -> list[tuple[str, CodeType]]:
         """Return the functions that have a name or a string in them, each after its module."""
-        if self._users[0] is not self.modules:
-            self._users = self.modules, {}
-        if not isinstance(name, str):
-            return []
-        if name not in self._users[1]:
-            text = name.encode(errors="ignore")
-            codes = ((module, each.code) for module, each in self.modules.items() if text in each.code)
-            self._users[1][name] = [(module, it) for module, code in codes for it in _users_in(code).get(name, ())]
-        return self._users[1][name]
+        modules = self._containing(name) if isinstance(name, str) else ()
+        return [(it, each) for it in modules for each in _users_in(self.modules[it].code).get(name, ())]
 
-    def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"_users": (None, {})}  # A fresh import gets a pickle, which cannot have code objects.
+    def _containing(self, text: str) -> list[str]:
+        if text not in self._spelling:
+            encoded = text.encode(errors="ignore")
+            self._spelling[text] = [name for name, each in self.modules.items() if encoded in each.code]
+        return self._spelling[text]
 
     def is_moved_path(self, own: Any, original: Any) -> bool:
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
@@ -138,7 +133,7 @@ class UserCode:
             self._versions[name] = module.version
             if name in sys.modules and (name not in self.modules or self.modules[name].constants != module.constants):
                 _assign(sys.modules[name], module)
-        self.modules = modules
+        self.modules, self._spelling = modules, {}
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)
 

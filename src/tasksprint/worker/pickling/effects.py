@@ -117,14 +117,18 @@ def _merged(stacks: list[list[_Value]]) -> list[list[_Value]]:
     return [[each[at % len(each)] for each in slots] for at in range(max(map(len, slots), default=1))]
 
 
+def parameters(function: CodeType) -> tuple[str, ...]:
+    count = function.co_argcount + function.co_kwonlyargcount
+    return function.co_varnames[: count + (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()]
+
+
 def parameters_behind(function: CodeType, variables: Iterable[str]) -> set[str]:
     """Return the parameters of a function from which some of its variables may be computed."""
-    count = function.co_argcount + function.co_kwonlyargcount
-    count += (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()
     found = set(variables)
     for each in reversed(of(function)):
-        found.update(each.inputs if each.action == ASSIGNS and each.path[0] in found else ())
-    return found.intersection(function.co_varnames[:count])
+        if each.action == ASSIGNS and each.path[0] in found:
+            found |= each.inputs
+    return found.intersection(parameters(function))
 
 
 def uses_arguments(code: CodeType, assignment: Effect) -> bool:
