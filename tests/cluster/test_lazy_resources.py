@@ -279,7 +279,7 @@ GUARDED = {
 }
 
 
-def initialized(folder, kind, body, answer, initializer="lab.start"):
+def initialized(folder, kind, body, answer, initializer="lab.start", before=""):
     module = f"import sqlite3\nOPTIONS = {{'a': 1}}\n{GUARDED[kind].format(body)}\ndef ask(): return {answer}"
     (folder / "lab.py").write_text(module)
     text = f"""
@@ -288,7 +288,7 @@ def initialized(folder, kind, body, answer, initializer="lab.start"):
         with tasksprint.Executor(1, initializer={initializer}, initargs=["a"]) as ex:
             print(ex.submit(lab.ask).result())
     """
-    return script(folder, text)
+    return script(folder, before + textwrap.dedent(text))
 
 
 @pytest.mark.parametrize(
@@ -316,6 +316,16 @@ def test_the_initializer_repeats_a_setup_that_only_prepares_a_connection(tmp_pat
 def test_it_does_not_if_the_setup_also_changes_data_or_no_function_needs_the_connection(tmp_path, more, answer):
     done = initialized(tmp_path, "global", f"LINK = sqlite3.connect(path); {more}", answer)
     assert (done.stdout, done.stderr.count("let the initializer reset its flag")) == ("2\n", 1)
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(("reset", "found"), [("lab", ("4\n", 0)), ("other", ("2\n", 1))])
+def test_the_warning_goes_away_if_the_initializer_resets_that_flag(tmp_path, reset, found):
+    (tmp_path / "other.py").write_text("READY = True")
+    body, before = "LINK = sqlite3.connect(path); OPTIONS['a'] *= 2", "import other\ndef again(path):\n"
+    before += f" {reset}.READY = False\n lab.start(path)"
+    done = initialized(tmp_path, "global", body, "OPTIONS['a']", "again", before)
+    assert (done.stdout, done.stderr.count("one-time setup")) == found
 
 
 @pytest.mark.warns

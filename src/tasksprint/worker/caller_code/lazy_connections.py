@@ -18,7 +18,7 @@ from queue import Queue
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code, is_followed
-from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags, warn
+from tasksprint.worker.caller_code.setup_flags import Block, Flag, SetupFlags
 from tasksprint.worker.pickling import layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, RETURNS, Effect
 from tasksprint.worker.pickling.layout import Step
@@ -68,7 +68,7 @@ def left_blank(setup_flags: SetupFlags, flags: list[Flag], is_sendable: Callable
         elif is_singleton and any(map(_new_instance, setups)):
             guards.clear()  # The new instance would skip its setup, so the user needs the warning.
         elif lost := [it for it in setups if any(_configures(records, flag, *each) for each in it.steps())]:
-            warn(records, lost[0].function)
+            setup_flags.warn(flag, lost[0].function)
     return left | {it.step for it in links if it.step in guards and _is_reopened(setup_flags, it, guards[it.step])}
 
 

@@ -17,7 +17,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.setup_effects import Setup, is_module
-from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags, warn
+from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.pickling import effects, layout, transient, trial_copies
 from tasksprint.worker.pickling.effects import ASSIGNS, DROPS, TESTS, Effect
 from tasksprint.worker.pickling.layout import MISSING, Step
@@ -61,7 +61,7 @@ def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
     left, tested, filled = set[Step](), set[Step](), set[Step]()
     for flag, setup in _plain_setups(users, fields, steps):
         tested.add(flag)
-        left |= _results_left(users, fields, setup, flag)
+        left |= _results_left(setup_flags, fields, setup, flag)
         filled.update(setup.results if setup.fills(flag) else ())
     flags = flags_at(steps - (filled & (left | tested)))
     reopened = lazy_connections.left_blank(setup_flags, flags + flags_at(zeros - left), fields.is_sendable)
@@ -87,9 +87,10 @@ def _plain_setups(users: FieldUsers, fields: Fields, flags: set[Step]) -> Iterat
                     yield flag, setup
 
 
-def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) -> set[str]:
+def _results_left(setup_flags: SetupFlags, fields: Fields, setup: Setup, flag: str) -> set[str]:
     """Return the results of a setup with a plain flag if this worker should run it, and otherwise nothing."""
-    records, function, is_cache = users.records, setup.function, flag == setup.function.code.co_name
+    users, function = setup_flags.users, setup.function
+    records, is_cache = users.records, flag == function.code.co_name
     parts = {it: part for it in setup.results if (part := records.part(fields.number, it)) is not None}
     sendable = {it: part for it, part in parts.items() if fields.is_sendable(part)}
     data = {it: part for it, part in sendable.items() if not _is_of_process(records[part].signature)}
@@ -116,7 +117,7 @@ def _results_left(users: FieldUsers, fields: Fields, setup: Setup, flag: str) ->
     can_set_flag = setup.fills(flag)  # Otherwise the block only uses or releases the value, and is no setup.
     if not is_lazy or _depends_on_script(users, fields.number, setup):
         if can_set_flag and (has_others or (is_cache and is_lazy and setup.results)):
-            warn(records, function)
+            setup_flags.warn(Flag(fields.number, fields.holder, flag, fields.own[flag]), function)
         return set()
     changers |= {it: None for it in parts.keys() - sendable.keys() if records.hints.changed_results.get(parts[it])}
     for step, each in changers.items() if can_set_flag else ():

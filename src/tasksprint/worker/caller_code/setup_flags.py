@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.field_users import FieldUsers
-from tasksprint.worker.caller_code.object_graph import Records
 from tasksprint.worker.caller_code.resolved_paths import (
     Code,
     Instance,
@@ -32,7 +31,7 @@ from tasksprint.worker.caller_code.resolved_paths import (
     needs_no_argument,
     objects_on,
 )
-from tasksprint.worker.pickling import effects, layout, transient
+from tasksprint.worker.pickling import effects, layout, notices, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.settings import REGISTRIES
@@ -151,6 +150,7 @@ class SetupFlags:
         self._modules = set[str]()  # Those for which they have been checked again.
         self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
         self._initializer: Code | None = None  # This is set when it has run.
+        self._skipped: list[tuple[Flag, CodeType, str]] = []  # The setups that it calls in vain, and their warnings.
 
     def stays_blank(self, flag: Flag) -> bool:
         """Decide whether this worker keeps its blank flag, and so runs the setup."""
@@ -199,9 +199,22 @@ class SetupFlags:
     def after_initializer(self, initializer: object) -> list[Flag]:
         """Return the blank flags whose setups must not run, because the initializer has done or overruled them."""
         if type(initializer) is FunctionType:
-            self._initializer = Code(initializer.__code__, initializer.__globals__)
+            code = self._initializer = Code(initializer.__code__, initializer.__globals__)
+            for flag, setup, text in self._skipped:
+                resets = (it.path for it in code.effects if it.action == ASSIGNS and it.is_reset)
+                if setup != code.code and any(it[-1] == flag.step and flag.is_on(code, it) for it in resets):
+                    notices.withdraw(text)
         done = [it for it, link, state in self._databases if it.is_blank and transient.state_of_handle(link) != state]
         return done + [it for it in self._blank if it.is_blank and not self._repeatable(it)]
+
+    def warn(self, flag: Flag, setup: Code) -> None:
+        is_skipped = owners.route_to(setup) in self.users.records.hints.of_initializer
+        remedy = "let the initializer reset its flag first" if is_skipped else "call it in an initializer instead"
+        self.users.records.warn(
+            text := f"the script has run the one-time setup in {setup.scope['__name__']}.{setup.code.co_name}, and the "
+            f"workers may not have all of its effects, or may have them twice: {remedy}"
+        )
+        self._skipped += [(flag, setup.code, text)] if is_skipped else ()
 
     def _repeatable(self, flag: Flag) -> list[Block]:
         """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""
@@ -220,13 +233,13 @@ class SetupFlags:
             for each in blocks
         )
         if has_setter or is_mixed or len(lacking) < len(blocks):
-            warn(users.records, lacking[0].function)
+            self.warn(flag, lacking[0].function)
             return []
         return blocks
 
     def _can_wait(self, flag: Flag, blocks: list[Block]) -> bool:
         if is_seen := self.is_seen_early(flag, blocks):
-            warn(self.users.records, blocks[0].function)
+            self.warn(flag, blocks[0].function)
         return not is_seen
 
     def is_seen_early(self, flag: Flag, blocks: list[Block], *, has_link: bool = False) -> bool:
@@ -276,15 +289,6 @@ def _reads_early(code: Code, flag: Flag, blocks: list[Block]) -> bool:
             return True
         is_conditional |= each.action == TESTS
     return False
-
-
-def warn(records: Records, function: Code) -> None:
-    is_skipped = owners.route_to(function) in records.hints.of_initializer
-    remedy = "let the initializer reset its flag first" if is_skipped else "call it in an initializer instead"
-    records.warn(
-        f"the script has run the one-time setup in {function.scope['__name__']}.{function.code.co_name}, and the "
-        f"workers may not have all of its effects, or may have them twice: {remedy}"
-    )
 
 
 def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
