@@ -130,6 +130,32 @@ class N(Node):
     talk_to(source, "node", story)
 
 
+@pytest.mark.parametrize(
+    ("line", "logged"),
+    [
+        ("for each in 'é\\nb'.encode(sys.stdout.encoding): sys.stdout.buffer.write(bytes([each]))", ["é", "b"]),
+        ("print('a\\udcff', end=''); sys.stdout.buffer.write(b'\\xfe\\n')", ["a\\udcff\\xfe"]),
+        ("sys.stdout.reconfigure(encoding='ascii', errors='replace', write_through=False); print('é')", ["?"]),
+        ("sys.stdout = io.TextIOWrapper(sys.stdout.buffer, 'utf-8'); print('a')", ["a"]),
+        ("sys.stdout = codecs.getwriter('utf-8')(sys.stdout.detach()); print('é')", ["é"]),
+        (
+            "io.TextIOWrapper(sys.stdout.buffer, 'utf-8').close(); print(sys.stdout.name, sys.stdout.mode)",
+            ["<stdout> w"],
+        ),
+    ],
+)
+def test_the_standard_output_of_a_task_is_an_ordinary_text_file(talk_to: TalkTo, line, logged) -> None:
+    async def story(talk: ProgramConnection) -> None:
+        await talk.receive()
+        texts, message = [], await talk.request(run(1, "go"))
+        while message["type"] == "log":
+            texts.append(message["text"])
+            message = await talk.receive()
+        assert (message["type"], texts) == ("done", logged)
+
+    talk_to(f"import codecs, io, sys\nclass N(Node):\n    @task\n    def go(self):\n        {line}", "node", story)
+
+
 def test_output_of_user_code_does_not_corrupt_the_protocol(talk_to: TalkTo) -> None:
     source = """
 import os, subprocess, sys

@@ -29,13 +29,15 @@ FALLBACK_TASK = "__call__"  # The method that runs every task that has no method
 RAISED_CHARS = 4_000
 
 
-class LogStream(io.TextIOBase):
-    """A replacement for `sys.stdout` that sends each complete line as a log message of the running task."""
+class LogStream(io.BufferedIOBase):
+    """The buffer of `sys.stdout`. It sends each complete line as a log message of the running task."""
+
+    name = "<stdout>"
 
     def __init__(self, context: TaskContext) -> None:
         super().__init__()
         self._context = context
-        self._line = ""
+        self._line = b""
 
     def writable(self) -> bool:
         return True
@@ -43,18 +45,21 @@ class LogStream(io.TextIOBase):
     def fileno(self) -> int:
         return 1
 
-    def write(self, text: str) -> int:
-        lines = (self._line + text).split("\n")
-        self._line = lines.pop()
-        if lines:
-            self._context.log("\n".join(lines))
-        return len(text)
+    def close(self) -> None:
+        """Stay open for later tasks. A text stream that a task has put around this one closes it when it is dropped."""
+
+    def write(self, data: Any) -> int:
+        lines, newline, self._line = b"".join([self._line, data]).rpartition(b"\n")
+        if newline:
+            self._context.log(lines.decode(errors="backslashreplace"))
+        return memoryview(data).nbytes
 
     def finish(self) -> None:
         """Send the incomplete last line, if there is one. This is called when a task ends."""
+        if type(sys.stdout) is io.TextIOWrapper and sys.stdout.buffer is self:  # A task may have made it buffer text.
+            sys.stdout.flush()
         if self._line:
-            self._context.log(self._line)
-            self._line = ""
+            self.write(b"\n")
 
 
 def serve(kind: type[Node]) -> None:
@@ -62,8 +67,9 @@ def serve(kind: type[Node]) -> None:
     reader, writer = streams.take()
     inbox = Inbox(reader)
     context = TaskContext(inbox, writer)
-    stdout = LogStream(context)
-    sys.stdout = stdout
+    log: Any = LogStream(context)
+    sys.stdout = io.TextIOWrapper(log, "utf-8", "backslashreplace", write_through=True)
+    vars(sys.stdout)["mode"] = "w"
     messages = _messages(inbox)
     resumed = restarting.begin(reader, writer)
     if resumed is not None:
@@ -89,8 +95,7 @@ def serve(kind: type[Node]) -> None:
             line = _failed_line(attempt[0], "cancelled", "")
         else:
             line = run_task(tasks, run, context)
-        if stdout._line:
-            stdout.finish()
+        log.finish()
         inbox.cancelled.discard(attempt)
         inbox.current = (0, 0)
         context.send(line)
