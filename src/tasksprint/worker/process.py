@@ -69,7 +69,7 @@ class Worker:
         self._context: Blob | None = None
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
-        self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
+        self._job_directories: dict[str, JobDirectory] = {}  # The working directory, and those of unpacked packages.
         self._start = self._folder, self._base_environment  # The directory and variables before any user code ran.
         self._filters_warnings = False
         self._may_restart = True
@@ -157,8 +157,8 @@ class Worker:
 
         Pass the call's seed if the script may learn whether the call has drawn random numbers.
         """
-        if self._job_directory is not None:
-            self._job_directory.warn_of_new_files()
+        for each in self._job_directories.values():
+            each.warn_of_new_files()
         self._script.watched.report_writes()
         self._imported.report_differences()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
@@ -201,8 +201,11 @@ class Worker:
             if catches_up:
                 self._imported.catch_up()
         except ModuleNotFoundError as error:
+            # A library may raise this with its own text, as `importlib.metadata` does for a missing distribution.
+            is_plain = type(error) is ModuleNotFoundError and error.name
+            lacks = f"has no module {error.name!r}" if is_plain else f"lacks a package ({error})"
             raise MissingModule(
-                f"the node on {os.uname().nodename} has no module {error.name!r}, which the call needs: "
+                f"the node on {os.uname().nodename} {lacks}, which the call needs: "
                 "install it there, or name its package in Executor(requirements=[...])",
                 name=error.name,
             ) from None
@@ -254,7 +257,9 @@ class Worker:
             self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
             self._set_up(setup)
             if self.local is None and (folder := os.getcwd()) in (self._folder, tree):
-                self._job_directory = JobDirectory(folder)
+                self._job_directories[folder] = JobDirectory(folder, notices.FILES_ARE_DELETED)
+        for folder in self._code.unpacked_folders() - self._job_directories.keys():
+            self._job_directories[folder] = JobDirectory(folder, notices.MODULE_FILES_ARE_DELETED)
         wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]

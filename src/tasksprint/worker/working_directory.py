@@ -29,8 +29,8 @@ def enter_shared(path: str, inode: int) -> None:
 class JobDirectory:
     """A directory that is deleted with the job. It notices when calls create files in it."""
 
-    def __init__(self, path: str) -> None:
-        self._path, self._changed_ns = path, 0
+    def __init__(self, path: str, warning: str) -> None:
+        self._path, self._warning, self._changed_ns = path, warning, 0
         self._known = self._names()
 
     def warn_of_new_files(self) -> None:
@@ -38,7 +38,7 @@ class JobDirectory:
             if (changed_ns := os.stat(self._path).st_mtime_ns) != self._changed_ns:
                 self._changed_ns = changed_ns if time.time_ns() - changed_ns > RESOLUTION_NS else 0
                 if self._names() - self._known:
-                    notices.warn(notices.FILES_ARE_DELETED)
+                    notices.warn(self._warning)
 
     def _names(self) -> set[str]:
         """List the entries, except for hidden ones and bytecode, which TaskSprint and Python create."""

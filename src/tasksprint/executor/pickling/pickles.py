@@ -280,6 +280,12 @@ class LendingPickler(Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         shared = self._lent(value)
+        if shared is NotImplemented and shared_memory.is_primitive(value):
+            try:
+                by_value.Pickler(io.BytesIO()).dump(value)  # A subclass may have a pickle of its own.
+            except (RuntimeError, TypeError) as error:  # Its text is about inheritance, or about an `mmap`.
+                error.args = ("only a local Executor without a `folder` can share it with its workers",)
+                raise
         is_mapped = layout.is_array(value) and shared_memory.is_mapped(value) and memmaps.mapped_root(value) is None
         if is_mapped and self._owner and self._owner.is_temporary:
             region = shared_memory.regions_of([value]).get(id(value))

@@ -288,7 +288,7 @@ class ModuleState:
             for name in names:
                 found = getattr(found, name, None)
             if found is None:
-                raise _Unavailable(f"{content[0]} has no {content[1]}")
+                raise _Unavailable(f"importing {content[0]} does not create {content[1]}")
             return found
         if reason := self._obstacle(number):
             raise _Unavailable(reason)

@@ -171,6 +171,10 @@ class UserCode:
         shared = [path for archive in archives if self._is_shared[archive.digest] for path in archive.origins]
         return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
 
+    def unpacked_folders(self) -> set[str]:
+        """Return the directories of the unpacked top-level modules and packages."""
+        return set(filter(os.path.isdir, [self._tree, *self._moved.values()])) if self._moved else set()
+
     def repair(self, read: Callable[[int], bytes]) -> bool:
         """Restore the unpacked files that are damaged, and return whether there were any.
 

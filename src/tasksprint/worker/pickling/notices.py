@@ -18,10 +18,14 @@ REPEATED_NUMBERS = (
     "the calls of this Executor draw the same random numbers as those of an earlier one, because both use the default "
     "seed: give each Executor its own seed=, or seed=None for a new one in every run"
 )
-# This one is logged. Such a file is often harmless, so it must not fail the call where warnings are errors.
+# These two are logged. Such a file is often harmless, so it must not fail the call where warnings are errors.
 FILES_ARE_DELETED = (
     "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
     "to keep such a file, give it an absolute path on a shared file system, or return its content"
+)
+MODULE_FILES_ARE_DELETED = (
+    "a call has created a file beside the cluster's copy of your modules, which is deleted when the job ends: "
+    "to keep such a file, use a path on a shared file system instead of __file__, or return its content"
 )
 
 caller = ""  # In a worker, the id of its Executor.
@@ -115,7 +119,7 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
         if key in _known:
             continue
         _known.add(key)
-        if text == FILES_ARE_DELETED:
+        if text in (FILES_ARE_DELETED, MODULE_FILES_ARE_DELETED):
             _log(text)
             continue
         try:
