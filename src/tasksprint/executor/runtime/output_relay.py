@@ -88,7 +88,8 @@ class OutputRelay:
     def _print(self, data: bytes) -> int:
         output = node_output.decode(data)
         for task, text in output.texts:
-            lines = (line.rpartition("\r")[2] for line in text.removesuffix("\n").split("\n"))
+            # A progress bar overwrites its line after each "\r", whereas a CSV writer ends its lines with one.
+            lines = (line.rstrip("\r").rpartition("\r")[2] for line in text.removesuffix("\n").split("\n"))
             if (call := self._calls.get(task)) is not None:
                 print(*(f"{call}: {line}" for line in lines), sep="\n", flush=True)
             elif self._shows_all and task not in self._calls:
