@@ -1,17 +1,18 @@
-"""What works only on a local cluster causes a warning or a clear error on one that shares no files with the script."""
+"""On a cluster that shares no files with the script, a call works as on a local one, or the user learns why not."""
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 SCRIPT = """
-import multiprocessing, sys, tasksprint
-from lab import work
-try:
-    with tasksprint.Executor(sys.argv[1], initializer=id, initargs=[{argument}]) as ex:
-        ex.submit(work).result()
-except Exception as error:
-    print(error)
+import lab, multiprocessing, sys, tasksprint
+if __name__ == "__main__":
+    {change}
+    try:
+        with tasksprint.Executor(sys.argv[1], initializer=id, initargs=[{argument}]) as ex:
+            print(ex.{call}(lab.work).result())
+    except Exception as error:
+        print(error, *getattr(error, "__notes__", ()))
 """
 
 
@@ -21,20 +22,77 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-def run(folder, cluster, module="def work(): pass", argument="0"):
-    (folder / "lab").mkdir()
-    (folder / "lab" / "__init__.py").write_text(module)
-    return script(folder, SCRIPT.format(argument=argument), cluster.address, **cluster.variables)
+def run(folder, cluster, module="def work(): pass", argument="0", change="pass", call="submit"):
+    (folder / "lab" / "data").mkdir(parents=True)
+    (folder / "lab" / "data" / "page").write_text("{{ 1 + 1 }} {# #}")
+    (folder / "lab" / "__init__.py").write_text(f"import pathlib\nHERE = pathlib.Path(__file__).parent\n{module}")
+    text = SCRIPT.format(argument=argument, change=change, call=call)
+    return script(folder, text, cluster.address, **cluster.variables)
 
 
 @pytest.mark.warns
-@pytest.mark.parametrize("level", [0, 1])
-def test_a_file_that_a_call_creates_beside_its_module_causes_a_warning(tmp_path, cluster, level):
-    done = run(
-        tmp_path, cluster, f"import pathlib\ndef work(): (pathlib.Path(__file__).parents[{level}] / 'a').touch()"
+@pytest.mark.parametrize("path", ["../new", "new", "data/new", "data/page"])
+def test_a_file_that_a_call_writes_in_the_copy_of_its_package_causes_a_warning(tmp_path, cluster, path):
+    done = run(tmp_path, cluster, f"def work(): (HERE / {path!r}).write_text('a')")
+    count = cluster.isolation.hides_files  # Without mount namespaces, the worker uses the script's files.
+    assert (done.stdout, done.stderr.count(f"(the file is {path.rpartition('/')[2]})")) == ("None\n", count)
+
+
+def test_an_empty_log_and_reading_a_database_cause_none(tmp_path, cluster):
+    module = """
+import logging, sqlite3
+(HERE / "logs").mkdir(exist_ok=True)
+logging.getLogger("lab").addHandler(logging.FileHandler(HERE / "logs" / "log"))
+def make():
+    (link := sqlite3.connect(HERE / "db")).executescript("pragma journal_mode=wal; create table t as select 1")
+    link.close()
+def work():
+    global LINK
+    return next((LINK := sqlite3.connect(HERE / "db")).execute("select * from t"))
+"""
+    done = run(tmp_path, cluster, module, change="lab.make()")
+    assert (done.stdout, done.stderr) == ("(1,)\n", "")
+
+
+@pytest.mark.parametrize("loader", ["PackageLoader('lab', 'data')", "FileSystemLoader(HERE / 'data')"])
+@pytest.mark.parametrize("change", ["pass", "lab.pages.loader.encoding = 'ascii'; lab.work()"])
+def test_a_librarys_object_finds_the_data_files_of_its_package(tmp_path, cluster, loader, change):
+    pytest.importorskip("jinja2")
+    module = f"import jinja2\npages = jinja2.Environment(loader=jinja2.{loader})\n"
+    module += "def work(): return pages.get_template('page').render() + pages.loader.encoding"
+    done = run(tmp_path, cluster, module, change=change)
+    assert (done.stdout, done.stderr) == (f"2 {'ascii' if 'ascii' in change else 'utf-8'}\n", "")
+
+
+def test_a_function_that_joblib_caches_beside_its_module_causes_no_warning(tmp_path, cluster):
+    module = (
+        "import joblib\n@joblib.Memory(HERE / '.cache', verbose=0).cache\ndef one(): return 1\ndef work(): return one()"
     )
-    is_kept = any(tmp_path.rglob("a"))  # Without mount namespaces, the worker uses the script's files.
-    assert (done.stdout, done.stderr.count("beside the cluster's copy of your modules")) == ("", not is_kept)
+    done = run(tmp_path, cluster, module)
+    assert (done.stdout, done.stderr) == ("1\n", "")
+
+
+def test_a_call_can_spawn_processes_although_its_machine_lacks_the_script(tmp_path, cluster):
+    module = """
+import concurrent.futures, multiprocessing
+def one(): return 1
+def work():
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(one).result()
+"""
+    done = run(tmp_path, cluster, module)
+    assert (done.stdout, done.stderr) == ("1\n", "")
+
+
+def test_the_rows_that_a_call_prints_as_csv_are_shown(tmp_path, cluster):
+    module = "import csv, sys\ndef work(): csv.writer(sys.stdout).writerow('ab'); print('0%\\r100%')"
+    done = run(tmp_path, cluster, module, call="options(prints=True).submit")
+    assert [line.partition(": ")[2] for line in done.stdout.splitlines()] == ["a,b", "100%", ""]
+
+
+@pytest.mark.parametrize(("line", "count"), [("open('absent')", 1), ("import absent", 1), ("{}[0]", 0)])
+def test_the_error_for_a_missing_file_has_a_note_that_says_how_to_send_it(tmp_path, cluster, line, count):
+    assert run(tmp_path, cluster, f"def work(): {line}").stdout.count("Executor(files=[...])") == count
 
 
 @pytest.mark.parametrize("argument", ["RLock()", "Queue()", "Array('i', 1)", "RawValue('i', 1)"])

@@ -24,7 +24,7 @@ from tasksprint.worker.caller_code.imported_modules import ImportedModules
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
 from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
-from tasksprint.worker.working_directory import JobDirectory
+from tasksprint.worker.working_directory import JobDirectory, UnpackedModules
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -32,6 +32,10 @@ if TYPE_CHECKING:
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
 _NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
+_ONLY_IN_SCRIPT = (
+    "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
+    "send that with Executor(files=[...]) and use a relative path, or put it on a shared file system."
+)
 
 
 class MissingModule(ModuleNotFoundError):
@@ -69,7 +73,8 @@ class Worker:
         self._context: Blob | None = None
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
-        self._job_directories: dict[str, JobDirectory] = {}  # The working directory, and those of unpacked packages.
+        self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
+        self._unpacked = UnpackedModules()
         self._start = self._folder, self._base_environment  # The directory and variables before any user code ran.
         self._filters_warnings = False
         self._may_restart = True
@@ -157,12 +162,20 @@ class Worker:
 
         Pass the call's seed if the script may learn whether the call has drawn random numbers.
         """
-        for each in self._job_directories.values():
-            each.warn_of_new_files()
+        if self._job_directory is not None:
+            self._job_directory.warn_of_new_files()
+        self._unpacked.warn_of_writes()
         self._script.watched.report_writes()
         self._imported.report_differences()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
+
+    def explain(self, error: BaseException) -> None:
+        """Add notes to a call's exception."""
+        notices.attach_to_error(error)
+        is_missing = self._job_directory is not None and type(error) in (FileNotFoundError, ModuleNotFoundError)
+        if is_missing and _ONLY_IN_SCRIPT not in getattr(error, "__notes__", ()):
+            error.add_note(_ONLY_IN_SCRIPT)
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:
         """Return the variables without those that the Executor sets, and whether they are a local script's."""
@@ -251,15 +264,14 @@ class Worker:
             self._restart(setup.environment)
         with self._work.using_disk("unpack the script's modules and files"):
             tree, folders = self._code.unpack(new.archives, _archive_part)
+            self._unpacked.folders |= self._code.unpacked_folders()
         self._code.pin(new.modules)
         _set_authkey(new.authkey)
         if is_first:
             self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
             self._set_up(setup)
             if self.local is None and (folder := os.getcwd()) in (self._folder, tree):
-                self._job_directories[folder] = JobDirectory(folder, notices.FILES_ARE_DELETED)
-        for folder in self._code.unpacked_folders() - self._job_directories.keys():
-            self._job_directories[folder] = JobDirectory(folder, notices.MODULE_FILES_ARE_DELETED)
+                self._job_directory = JobDirectory(folder)
         wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]
@@ -295,7 +307,10 @@ class Worker:
             if value is not None:
                 os.environ[name] = value
         main = dict(setup.main)
-        # Give `__main__` a module spec, because multiprocessing reads `__main__.__spec__.name`.
+        # A child that a call spawns runs the script's file, unless the spec has the name "__main__". See
+        # `get_preparation_data` and `_fixup_main_from_name` in `multiprocessing.spawn`.
+        if not (main["__spec__"] or os.path.exists(main.get("__file__", os.curdir))):
+            main["__spec__"] = "__main__"
         main["__spec__"] = main["__spec__"] and ModuleSpec(main["__spec__"], None)
         vars(self._script.module).update(main)
         script.install(self._script)

@@ -77,7 +77,7 @@ class OwnValues:
 
         An item `has_moved` if the worker has it at another position, which is no evidence about this one.
         """
-        if not has_moved and self.code.is_moved_path(own, other):
+        if not has_moved and self.code.paths.are_same(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent
         field = Difference(holder, self.users.route_of(holder), step, own, other)

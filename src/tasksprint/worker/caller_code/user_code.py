@@ -20,13 +20,14 @@ from functools import cache
 from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from inspect import CO_OPTIMIZED
-from pathlib import Path, PurePath
+from pathlib import Path
 from time import monotonic
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
+from tasksprint.worker.caller_code.moved_paths import MovedPaths
 from tasksprint.worker.pickling import bytecode
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
@@ -83,7 +84,7 @@ class UserCode:
         self._spelling: dict[str, list[str]] = {}  # For each text, the modules whose marshalled code contains it.
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
-        self._moved: dict[str, str] = {}  # Path on the caller's machine → local path.
+        self.paths = MovedPaths(self._folder, {})
         # Archive digest → whether the caller's original files are visible on this machine.
         self._is_shared: dict[str, bool] = {}
         self._tree, self._unpacked = "", list[Archive]()  # The directory of the unpacked files, and their archives.
@@ -115,18 +116,6 @@ class UserCode:
             encoded = text.encode(errors="ignore")
             self._spelling[text] = [name for name, each in self.modules.items() if encoded in each.code]
         return self._spelling[text]
-
-    def is_moved_path(self, own: Any, original: Any) -> bool:
-        """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
-        if not self._moved or type(own) is not type(original) or not issubclass(type(own), str | PurePath):
-            return False
-        # A path may lead out of the unpacked files, as `Path(__file__).parents[2]` does.
-        for origin, moved in self._moved.items():
-            for _ in range(moved.count(os.sep) - self._folder.count(os.sep) + 2):
-                if moved in str(own) and str(own).replace(moved, origin) == str(original):
-                    return True
-                origin, moved = os.path.dirname(origin), os.path.dirname(moved)
-        return False
 
     def pin(self, modules: Mapping[str, Module]) -> None:
         for name, module in modules.items():
@@ -166,14 +155,20 @@ class UserCode:
         if tree != self._tree:
             self._tree, self._unpacked = tree, own
             self.repair(read)
-        self._moved = {path: os.path.join(tree, inside) for each in own for path, inside in each.origins.items()}
+        moved = {path: os.path.join(tree, inside) for each in own for path, inside in each.origins.items()}
+        self.paths = MovedPaths(self._folder, moved)
         invalidate_caches()
         shared = [path for archive in archives if self._is_shared[archive.digest] for path in archive.origins]
         return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
 
-    def unpacked_folders(self) -> set[str]:
-        """Return the directories of the unpacked top-level modules and packages."""
-        return set(filter(os.path.isdir, [self._tree, *self._moved.values()])) if self._moved else set()
+    def unpacked_folders(self) -> dict[str, int]:
+        """Return the directories that have only unpacked modules, each with a time after that of its files."""
+        has_files = not all(each.origins for each in self._unpacked)
+        folders = self.paths.by_origin.values() if has_files or not self._unpacked else [self._tree]
+        return dict.fromkeys(folders, max(map(self._unpacked_ns, self._unpacked), default=0))
+
+    def _unpacked_ns(self, archive: Archive) -> int:
+        return os.stat(os.path.join(self._folder, archive.digest)).st_ctime_ns
 
     def repair(self, read: Callable[[int], bytes]) -> bool:
         """Restore the unpacked files that are damaged, and return whether there were any.
@@ -186,7 +181,7 @@ class UserCode:
 
         size, is_damaged = 0, False
         for archive in self._unpacked:
-            unpacked_ns = os.stat(os.path.join(self._folder, archive.digest)).st_ctime_ns
+            unpacked_ns = self._unpacked_ns(archive)
             with ZipFile(joined(archive.parts, read)) as files:
                 for member in (each for each in files.infolist() if not each.is_dir()):
                     path, size, found = os.path.join(self._tree, member.filename), size + member.file_size, 0
@@ -228,18 +223,12 @@ class UserCode:
         module = self.modules.get(name)
         if module is None:
             return None
-        file = self._local_path(module.file)
+        file = self.paths.local(module.file)
         spec = ModuleSpec(name, _Loader(name, file, module) if file else None, origin=file or None)
         spec.has_location = bool(file)
         if module.folders is not None:
-            spec.submodule_search_locations = list(dict.fromkeys(map(self._local_path, module.folders)))
+            spec.submodule_search_locations = list(dict.fromkeys(map(self.paths.local, module.folders)))
         return spec
-
-    def _local_path(self, path: str) -> str:
-        for origin, moved in self._moved.items():
-            if path == origin or path.startswith(origin + os.sep):
-                return moved + path[len(origin) :]
-        return path
 
 
 @cache
@@ -300,14 +289,14 @@ def _is_visible(roots: Iterable[str], name: str, content: bytes) -> bool:
 
 
 def _link(source: str, target: str) -> None:
-    from shutil import copy
+    from shutil import copy2
 
     # The target may exist already, since `files=` may name a file that is also part of a package.
     if not os.path.exists(target):
         try:
             os.link(source, target)
         except OSError:
-            copy(source, target)
+            copy2(source, target)  # A newer modification time would show a write by a call.
 
 
 def _create(folder: str, fill: Callable[[str], None]) -> None:

@@ -23,8 +23,8 @@ FILES_ARE_DELETED = (
     "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
     "to keep such a file, give it an absolute path on a shared file system, or return its content"
 )
-MODULE_FILES_ARE_DELETED = (
-    "a call has created a file beside the cluster's copy of your modules, which is deleted when the job ends: "
+MODULES_ARE_DELETED = (
+    "a call has written a file in the cluster's copy of your modules, which is deleted when the job ends: "
     "to keep such a file, use a path on a shared file system instead of __file__, or return its content"
 )
 
@@ -110,7 +110,8 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
         for text in texts:
             warn(text)
         return value
-    keyed = [(f"{sender} {text}", text) for text in texts]
+    # Each worker may name another file.
+    keyed = [(f"{sender} {MODULES_ARE_DELETED if it.startswith(MODULES_ARE_DELETED) else it}", it) for it in texts]
     if drawn_seed is not None and _drawn.get(drawn_seed, sender) != sender:
         keyed.append((REPEATED_NUMBERS, REPEATED_NUMBERS))
     elif drawn_seed is not None and len(_drawn) < SEEDS_KEPT:
@@ -119,7 +120,7 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
         if key in _known:
             continue
         _known.add(key)
-        if text in (FILES_ARE_DELETED, MODULE_FILES_ARE_DELETED):
+        if text.startswith((FILES_ARE_DELETED, MODULES_ARE_DELETED)):
             _log(text)
             continue
         try:
