@@ -38,6 +38,14 @@ def test_a_file_that_a_call_writes_in_the_copy_of_its_package_causes_a_warning(t
     assert (done.stdout, done.stderr.count(f"(the file is {path.rpartition('/')[2]})")) == ("None\n", count)
 
 
+@pytest.mark.warns
+@pytest.mark.parametrize(("path", "warns"), [("lab.HERE", True), ("__file__ + '.csv'", True), ("'/usr'", False)])
+def test_a_global_with_a_path_that_only_the_script_has_causes_a_warning(tmp_path, cluster, path, warns):
+    done = run(tmp_path, cluster, change=f"DATA = {path}; lab.work = lambda: bool(DATA)")
+    count = warns and cluster.isolation.hides_files
+    assert (done.stdout, done.stderr.count("the global 'DATA' of the script is a path")) == ("True\n", count)
+
+
 def test_an_empty_log_and_reading_a_database_cause_none(tmp_path, cluster):
     module = """
 import logging, sqlite3

@@ -24,7 +24,8 @@ from tasksprint.worker.caller_code.imported_modules import ImportedModules
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
 from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
-from tasksprint.worker.working_directory import JobDirectory, UnpackedModules
+from tasksprint.worker.unshared_files import UnsharedFiles
+from tasksprint.worker.working_directory import JobDirectory
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -74,7 +75,7 @@ class Worker:
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
         self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
-        self._unpacked = UnpackedModules()
+        self._unshared = UnsharedFiles()
         self._start = self._folder, self._base_environment  # The directory and variables before any user code ran.
         self._filters_warnings = False
         self._may_restart = True
@@ -164,7 +165,7 @@ class Worker:
         """
         if self._job_directory is not None:
             self._job_directory.warn_of_new_files()
-        self._unpacked.warn_of_writes()
+        self._unshared.warn_of_writes()
         self._script.watched.report_writes()
         self._imported.report_differences()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
@@ -201,6 +202,7 @@ class Worker:
                 self._changes = digest
             self._imported.catch_up()
             self._script.update(definitions)
+        self._unshared.warn_of_paths(definitions, vars(self._script.module))
         self._table = "" if later else table
 
     @contextmanager
@@ -264,7 +266,7 @@ class Worker:
             self._restart(setup.environment)
         with self._work.using_disk("unpack the script's modules and files"):
             tree, folders = self._code.unpack(new.archives, _archive_part)
-            self._unpacked.folders |= self._code.unpacked_folders()
+            self._unshared.update(self._code, setup.main.get("__file__", ""))
         self._code.pin(new.modules)
         _set_authkey(new.authkey)
         if is_first:

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import math
 import os
 import time
-from collections.abc import Iterator
 from contextlib import suppress
 
 from tasksprint.worker.pickling import notices
 
 # The coarsest resolution of file times. A directory that has changed more recently may change again with the same time.
 RESOLUTION_NS = 2_000_000_000
-SEARCHING_SHARE = 0.01  # The largest share of a worker's time that is spent on searching the copies of packages.
-_UNSEEN = ".", "__pycache__"  # TaskSprint and Python create hidden files and bytecode.
+UNSEEN = ".", "__pycache__"  # The starts of the names of hidden files and bytecode, which TaskSprint and Python create.
 
 
 def enter_shared(path: str, inode: int) -> None:
@@ -46,30 +43,5 @@ class JobDirectory:
 
     def _names(self) -> set[str]:
         with suppress(OSError):
-            return {name for name in os.listdir(self._path) if not name.startswith(_UNSEEN)}
+            return {name for name in os.listdir(self._path) if not name.startswith(UNSEEN)}
         return set()
-
-
-class UnpackedModules:
-    """The copies of the user's packages, which are deleted with the job. It notices when calls write to them."""
-
-    def __init__(self) -> None:
-        self.folders: dict[str, int] = {}  # A file in one of them is newer than this time only if it has been written.
-        self._next_s = 0.0
-
-    def warn_of_writes(self) -> None:
-        if self.folders and (began_s := time.monotonic()) >= self._next_s:
-            path = next((it for each in self.folders.items() for it in _written(*each)), None)
-            self._next_s = began_s + (time.monotonic() - began_s) / SEARCHING_SHARE if path is None else math.inf
-            if path is not None:
-                notices.warn(f"{notices.MODULES_ARE_DELETED} (the file is {os.path.basename(path)})")
-
-
-def _written(folder: str, after_ns: int) -> Iterator[str]:
-    """Yield the newer files that have contents. A reader of a SQLite database may create an index that ends in -shm."""
-    with suppress(OSError), os.scandir(folder) as entries:
-        for each in (it for it in entries if not (it.name.startswith(_UNSEEN) or it.name.endswith("-shm"))):
-            if each.is_dir(follow_symlinks=False):
-                yield from _written(each.path, after_ns)
-            elif (found := each.stat(follow_symlinks=False)).st_size and found.st_mtime_ns > after_ns:
-                yield each.path
