@@ -72,6 +72,30 @@ def test_a_librarys_object_finds_the_data_files_of_its_package(tmp_path, cluster
     assert (done.stdout, done.stderr) == (f"2 {'ascii' if 'ascii' in change else 'utf-8'}\n", "")
 
 
+HOLDERS = {
+    "Place(PAGE)": "it.path",
+    "[Place(PAGE)]": "it[0].path",
+    "Place((PAGE, threading.Lock()))": "it.path[0]",
+    "[str(PAGE)] * 3000": "it[-1]",
+    "HERE.joinpath": "it('data/page')",
+    "functools.partial(os.path.join, str(HERE), 'data')": "it('page')",
+    "collections.deque([PAGE])": "it[0]",
+    "types.MappingProxyType({'a': PAGE})": "it['a']",
+    "{PAGE, PAGE.parent}": "max(it)",
+    "numpy.array([str(PAGE)], object)": "it[0]",
+}
+
+
+def test_a_path_in_any_kind_of_object_leads_to_the_workers_copy(tmp_path, cluster):
+    module = (
+        "import collections, functools, numpy, os, threading, types\nPlace = collections.namedtuple('Place', 'path')\n"
+    )
+    module += "PAGE = HERE / 'data' / 'page'\n" + "".join(f"V{at} = {it}\n" for at, it in enumerate(HOLDERS))
+    uses = ", ".join(it.replace("it", f"V{at}") for at, it in enumerate(HOLDERS.values()))
+    done = run(tmp_path, cluster, module + f"def work(): return list(map(os.path.isfile, [{uses}]))")
+    assert (done.stdout, done.stderr) == (f"{[True] * len(HOLDERS)}\n", "")
+
+
 def test_a_function_that_joblib_caches_beside_its_module_causes_no_warning(tmp_path, cluster):
     module = (
         "import joblib\n@joblib.Memory(HERE / '.cache', verbose=0).cache\ndef one(): return 1\ndef work(): return one()"

@@ -35,7 +35,7 @@ _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 _NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
 _ONLY_IN_SCRIPT = (
     "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
-    "send that with Executor(files=[...]) and use a relative path, or put it on a shared file system."
+    "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system."
 )
 
 
@@ -174,8 +174,8 @@ class Worker:
     def explain(self, error: BaseException) -> None:
         """Add notes to a call's exception."""
         notices.attach_to_error(error)
-        is_missing = self._job_directory is not None and type(error) in (FileNotFoundError, ModuleNotFoundError)
-        if is_missing and _ONLY_IN_SCRIPT not in getattr(error, "__notes__", ()):
+        is_missing = (type(error) is FileNotFoundError and error.filename) or type(error) is ModuleNotFoundError
+        if is_missing and self._job_directory and _ONLY_IN_SCRIPT not in getattr(error, "__notes__", ()):
             error.add_note(_ONLY_IN_SCRIPT)
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:

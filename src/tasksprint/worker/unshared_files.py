@@ -33,8 +33,8 @@ class UnsharedFiles:
         for name in names if self._lacking else ():
             if issubclass(type(value := namespace.get(name)), str | PurePath) and f"{value}/".startswith(self._lacking):
                 notices.warn(
-                    f"the global {name!r} of the script is a path that the workers lack: use a relative path and "
-                    "Executor(files=[...]), or let the call take it from its package, as in package.DATA"
+                    f"the global {name!r} of the script is a path that the workers lack: if calls need files there, "
+                    "use a relative path and Executor(files=[...]), or take it from a package, as in package.DATA"
                 )
 
     def warn_of_writes(self) -> None:

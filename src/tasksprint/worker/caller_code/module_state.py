@@ -361,7 +361,7 @@ class ModuleState:
             return own
         if own is MISSING:
             return self._own.bind(number, copy)
-        self._own_values.code.paths.move_in(copy, own)
+        copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
         if is_first and (trial_copies.are_equal(own, copy) or keeps_own(copy) or keeps_own(record)):

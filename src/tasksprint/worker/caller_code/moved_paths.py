@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import io
 import os
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
-from operator import is_
+import pickle
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import PurePath
-from types import ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling import blobs, layout, trial_copies, unpickling
+from tasksprint.worker.pickling.trial_copies import NumberOf
 
 
 class MovedPaths(NamedTuple):
@@ -27,18 +28,21 @@ class MovedPaths(NamedTuple):
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
         return any(kind is type(original) and text == str(original) for kind, text in self._originals(own))
 
-    def move_in(self, copy: Any, own: Any) -> None:
-        """Give the copy of the script's object the local paths that the worker's own has, as in a template loader."""
-        parts = (it for _, values in (_holders(own) if self.by_origin else ()) for it in values)
-        found = {original: each for each in parts for original in self._originals(each)}
+    def moved_copy(self, copy: Any, own: Any, number_of: NumberOf) -> Any:
+        """Return the copy of the script's object with those local paths that the worker's own has in it.
 
-        def moved(value: Any) -> Any:
-            if type(value) is tuple:
-                return value if all(map(is_, items := tuple(map(moved, value)), value)) else items
-            return found.get((type(value), str(value)), value) if _is_text(value) else value
-
-        for holder, values in _holders(copy) if found else ():
-            layout.replace_in(holder, {id(it): new for it in values if (new := moved(it)) is not it})
+        A path may lie in anything that can be pickled, such as a named tuple or a template loader.
+        """
+        if not self.by_origin:
+            return copy
+        is_flat = type(own) in (list, tuple, dict, set) and not layout.objects_in(own)
+        if is_flat and os.fsencode(os.path.dirname(self.folder)) not in pickle.dumps(own):  # This is much faster.
+            return copy
+        with suppress(Exception):  # The worker's own object may have no pickle.
+            found = {original: it for it in _Parts(own, number_of).outside for original in self._originals(it)}
+            if found and (parts := _Parts(copy, number_of)).outside:
+                return parts.load([found.get((type(it), str(it)), it) if _is_text(it) else it for it in parts.outside])
+        return copy
 
     def _originals(self, own: Any) -> Iterator[tuple[type, str]]:
         """If a value is a path among the unpacked files, yield the type and text that the script may have for it."""
@@ -54,11 +58,21 @@ def _is_text(value: Any) -> bool:
     return issubclass(type(value), str | PurePath)
 
 
-def _holders(root: Any) -> Iterator[tuple[Any, Iterable[Any]]]:
-    """Yield the objects in another, with the values of their fields. Paths, classes and modules are not entered."""
-    closed = set[int]()
-    for _, holder, part in list(islice(layout.walk(root), layout.SEARCHED_OBJECTS)):
-        if id(holder) in closed or issubclass(type(part), PurePath | type | ModuleType):
-            closed.add(id(part))
-        else:
-            yield part, layout.fields_of(part).values()
+class _Parts(trial_copies.Pickler):
+    """The pickle of an object. Its paths and the other objects that have a number stay `outside`."""
+
+    def __init__(self, root: Any, number_of: NumberOf) -> None:
+        self.outside, self._stream, self._collector = list[Any](), io.BytesIO(), blobs.BufferCollector()
+        super().__init__(self._stream, self._collector, root=root, number_of=number_of)
+        self.dump(root)
+
+    def persistent_id(self, value: Any) -> int | None:
+        if not (_is_text(value) and os.sep in str(value)) and super().persistent_id(value) is None:
+            return None
+        self.outside.append(value)
+        return len(self.outside) - 1
+
+    def load(self, outside: list[Any]) -> Any:
+        unpickler = unpickling.Unpickler(io.BytesIO(self._stream.getvalue()), buffers=self._collector.buffers)
+        unpickler.persistent_load = outside.__getitem__  # type: ignore[method-assign]
+        return unpickler.load()

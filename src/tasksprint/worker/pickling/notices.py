@@ -24,7 +24,7 @@ FILES_ARE_DELETED = (
     "to keep such a file, give it an absolute path on a shared file system, or return its content"
 )
 MODULES_ARE_DELETED = (
-    "a call has written a file in the cluster's copy of your modules, which is deleted when the job ends: "
+    "a worker has written a file in its copy of your modules, which is deleted when the job ends: "
     "to keep such a file, use a path on a shared file system instead of __file__, or return its content"
 )
 

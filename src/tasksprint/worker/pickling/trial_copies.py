@@ -24,7 +24,7 @@ _ADDRESS_MIN = 1 << 32
 NumberOf = Callable[[Any], int | None]
 
 
-class _Pickler(by_value.Pickler):
+class Pickler(by_value.Pickler):
     """Writes the parts of `root` for which `number_of` returns a number as references."""
 
     def __init__(self, stream: io.BytesIO, collector: Any = None, *, root: Any, number_of: NumberOf) -> None:
@@ -43,7 +43,7 @@ class _Pickler(by_value.Pickler):
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
 
-class _ContentsPickler(_Pickler):
+class _ContentsPickler(Pickler):
     """Also lists the integers, which it leaves out with `omits_integers`, and the `id` of each reference."""
 
     def __init__(self, *arguments: Any, omits_integers: bool, **options: Any) -> None:
@@ -136,7 +136,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
 
     def dump(part: Any) -> bytes:
         nonlocal left_bytes
-        pickler = _Pickler(stream := by_value.BoundedStream(left_bytes), root=None, number_of=number_of)
+        pickler = Pickler(stream := by_value.BoundedStream(left_bytes), root=None, number_of=number_of)
         kept.clear()
         try:
             pickler.dump(part)
