@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
 _NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
-_ONLY_IN_SCRIPT = (
+_MISSING_NOTE = (
     "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
     "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system."
 )
@@ -175,8 +175,8 @@ class Worker:
         """Add notes to a call's exception."""
         notices.attach_to_error(error)
         is_missing = (type(error) is FileNotFoundError and error.filename) or type(error) is ModuleNotFoundError
-        if is_missing and self._job_directory and _ONLY_IN_SCRIPT not in getattr(error, "__notes__", ()):
-            error.add_note(_ONLY_IN_SCRIPT)
+        if is_missing and self._job_directory and _MISSING_NOTE not in getattr(error, "__notes__", ()):
+            error.add_note(_MISSING_NOTE)
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:
         """Return the variables without those that the Executor sets, and whether they are a local script's."""
@@ -311,7 +311,7 @@ class Worker:
         main = dict(setup.main)
         # A child that a call spawns runs the script's file, unless the spec has the name "__main__". See
         # `get_preparation_data` and `_fixup_main_from_name` in `multiprocessing.spawn`.
-        if not (main["__spec__"] or os.path.exists(main.get("__file__", os.curdir))):
+        if not main["__spec__"] and "__file__" in main and not os.path.exists(main["__file__"]):
             main["__spec__"] = "__main__"
         main["__spec__"] = main["__spec__"] and ModuleSpec(main["__spec__"], None)
         vars(self._script.module).update(main)

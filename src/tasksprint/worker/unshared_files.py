@@ -1,4 +1,4 @@
-"""Warns if a call may read or write files as it would beside the script, on a machine that cannot see those."""
+"""Warns of paths that a call cannot read, and of writes that are lost, on a machine without the script's files."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class UnsharedFiles:
                 )
 
     def warn_of_writes(self) -> None:
-        """Warn of a file that a call has written in the copy of a package, which is deleted with the job."""
+        """Warn of a file that a call or an import has written in a package's copy, which is deleted with the job."""
         if self._copies and (began_s := time.monotonic()) >= self._next_s:
             name = next((it for each in self._copies.items() for it in _written(*each)), None)
             self._next_s = began_s + (time.monotonic() - began_s) / SEARCHING_SHARE if name is None else math.inf

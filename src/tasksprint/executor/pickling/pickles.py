@@ -281,9 +281,9 @@ class LendingPickler(Pickler):
     def reducer_override(self, value: Any) -> Any:
         shared = self._lent(value)
         if shared is NotImplemented and shared_memory.is_primitive(value):
-            try:
-                by_value.Pickler(io.BytesIO()).dump(value)  # A subclass may have a pickle of its own.
-            except (RuntimeError, TypeError) as error:  # Its text is about inheritance, or about an `mmap`.
+            try:  # The object is not simply refused, because a subclass may have a pickle of its own.
+                by_value.Pickler(io.BytesIO()).dump(value)
+            except (RuntimeError, TypeError) as error:  # The original message does not say where it can be shared.
                 error.args = ("only a local Executor without a `folder` can share it with its workers",)
                 raise
         is_mapped = layout.is_array(value) and shared_memory.is_mapped(value) and memmaps.mapped_root(value) is None

@@ -35,8 +35,9 @@ class MovedPaths(NamedTuple):
         """
         if not self.by_origin:
             return copy
+        # `_Parts` calls Python for each item, so first search the plain pickle of a container of numbers and strings.
         is_flat = type(own) in (list, tuple, dict, set) and not layout.objects_in(own)
-        if is_flat and os.fsencode(os.path.dirname(self.folder)) not in pickle.dumps(own):  # This is much faster.
+        if is_flat and os.fsencode(os.path.dirname(self.folder)) not in pickle.dumps(own):
             return copy
         with suppress(Exception):  # The worker's own object may have no pickle.
             found = {original: it for it in _Parts(own, number_of).outside for original in self._originals(it)}
@@ -59,7 +60,7 @@ def _is_text(value: Any) -> bool:
 
 
 class _Parts(trial_copies.Pickler):
-    """The pickle of an object. Its paths and the other objects that have a number stay `outside`."""
+    """Pickles an object with references to its paths and numbered parts, so that `load` can substitute others."""
 
     def __init__(self, root: Any, number_of: NumberOf) -> None:
         self.outside, self._stream, self._collector = list[Any](), io.BytesIO(), blobs.BufferCollector()

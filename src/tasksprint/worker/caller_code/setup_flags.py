@@ -150,7 +150,8 @@ class SetupFlags:
         self._modules = set[str]()  # Those for which they have been checked again.
         self._databases: list[tuple[Flag, Any, object]] = []  # Those of the flags that are left, with their contents.
         self._initializer: Code | None = None  # This is set when it has run.
-        self._skipped: list[tuple[Flag, CodeType, str]] = []  # The setups that it calls in vain, and their warnings.
+        # The setups that the initializer calls although their flags are set, each with its flag and its warning.
+        self._skipped: list[tuple[Flag, CodeType, str]] = []
 
     def stays_blank(self, flag: Flag) -> bool:
         """Decide whether this worker keeps its blank flag, and so runs the setup."""
@@ -200,7 +201,7 @@ class SetupFlags:
         """Return the blank flags whose setups must not run, because the initializer has done or overruled them."""
         if type(initializer) is FunctionType:
             code = self._initializer = Code(initializer.__code__, initializer.__globals__)
-            for flag, setup, text in self._skipped:
+            for flag, setup, text in self._skipped:  # Drop a warning if the user has followed its advice.
                 resets = (it.path for it in code.effects if it.action == ASSIGNS and it.is_reset)
                 if setup != code.code and any(it[-1] == flag.step and flag.is_on(code, it) for it in resets):
                     notices.withdraw(text)
@@ -210,11 +211,13 @@ class SetupFlags:
     def warn(self, flag: Flag, setup: Code) -> None:
         is_skipped = owners.route_to(setup) in self.users.records.hints.of_initializer
         remedy = "let the initializer reset its flag first" if is_skipped else "call it in an initializer instead"
-        self.users.records.warn(
-            text := f"the script has run the one-time setup in {setup.scope['__name__']}.{setup.code.co_name}, and the "
+        text = (
+            f"the script has run the one-time setup in {setup.scope['__name__']}.{setup.code.co_name}, and the "
             f"workers may not have all of its effects, or may have them twice: {remedy}"
         )
-        self._skipped += [(flag, setup.code, text)] if is_skipped else ()
+        self.users.records.warn(text)
+        if is_skipped:
+            self._skipped.append((flag, setup.code, text))
 
     def _repeatable(self, flag: Flag) -> list[Block]:
         """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""

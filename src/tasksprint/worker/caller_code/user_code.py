@@ -162,7 +162,7 @@ class UserCode:
         return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
 
     def unpacked_folders(self) -> dict[str, int]:
-        """Return the directories that have only unpacked modules, each with a time after that of its files."""
+        """Return the directories of the unpacked packages, without `files=`, each with the time of the unpacking."""
         has_files = not all(each.origins for each in self._unpacked)
         folders = self.paths.by_origin.values() if has_files or not self._unpacked else [self._tree]
         return dict.fromkeys(folders, max(map(self._unpacked_ns, self._unpacked), default=0))

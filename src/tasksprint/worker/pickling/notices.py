@@ -110,7 +110,7 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
         for text in texts:
             warn(text)
         return value
-    # Each worker may name another file.
+    # The warning about a written file appears only once, although each worker may name a different file.
     keyed = [(f"{sender} {MODULES_ARE_DELETED if it.startswith(MODULES_ARE_DELETED) else it}", it) for it in texts]
     if drawn_seed is not None and _drawn.get(drawn_seed, sender) != sender:
         keyed.append((REPEATED_NUMBERS, REPEATED_NUMBERS))
