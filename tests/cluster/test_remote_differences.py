@@ -133,6 +133,16 @@ def test_the_error_for_an_object_of_multiprocessing_says_where_it_works(tmp_path
     assert "cannot be pickled: only a local Executor" in done.stdout
 
 
+def test_a_subclass_of_a_lock_with_its_own_pickle_is_sent(tmp_path, cluster):
+    subclass = """from multiprocessing import get_context, synchronize
+    CONTEXT, UNSENDABLE = get_context("spawn"), multiprocessing.Lock()
+    class Private(synchronize.Lock):
+        def __reduce__(self): return Private.make, ()
+        def unused(self): return UNSENDABLE
+        make = classmethod(lambda cls: cls(ctx=get_context("spawn")))"""
+    assert run(tmp_path, cluster, change=subclass, argument="Private(ctx=CONTEXT)").stdout == "None\n"
+
+
 @pytest.mark.warns
 @pytest.mark.parametrize(
     ("line", "text"),

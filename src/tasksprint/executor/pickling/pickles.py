@@ -282,7 +282,7 @@ class LendingPickler(Pickler):
         shared = self._lent(value)
         if shared is NotImplemented and shared_memory.is_primitive(value):
             try:  # The object is not simply refused, because a subclass may have a pickle of its own.
-                by_value.Pickler(io.BytesIO()).dump(value)
+                Pickler(io.BytesIO(), Pickled(b"", []), self._owner, Arrays()).dump(value)
             except (RuntimeError, TypeError) as error:  # The original message does not say where it can be shared.
                 error.args = ("only a local Executor without a `folder` can share it with its workers",)
                 raise
