@@ -1,9 +1,11 @@
 """An Executor on a `Cluster` that its script has started, as with `Cluster.slurm`, and on one that it has not."""
 
+import base64
 import linecache
 import logging
 import os
 import re
+import secrets
 from pathlib import Path
 
 import pytest
@@ -21,6 +23,7 @@ SIZE = "fifty-five thousand"
 def cluster(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STUDY_SIZE", SIZE)
+        patch.setenv("SLURM_ARRAY_TASK_ID", "4")
         started = Cluster.local(slots=1, folder=tmp_path_factory.mktemp("cluster"))
     with started:
         yield started
@@ -84,11 +87,27 @@ def test_calls_log_at_the_levels_of_the_script(cluster, capfd, caplog):
     assert capfd.readouterr().err == "shown\n"
 
 
-def test_calls_get_the_variables_of_the_script_without_the_log(cluster):
+@pytest.mark.parametrize("length", [None, 0, 30])
+def test_calls_get_the_variables_of_the_script_without_the_log(cluster, monkeypatch, length):
+    names, later = ["STUDY_SIZE", "ADDED", "SLURM_ARRAY_TASK_ID"], secrets.token_hex(15)
+    values = [SIZE if length is None else later[:length], later, "4"]
     with Executor(cluster) as ex:
-        assert ex.submit(lambda: len(os.environ["STUDY_SIZE"])).result() == len(SIZE)
-    logged = [path for path in cluster.secret_file.parent.glob("coordinator*/**/*") if path.is_file()]
-    assert logged and not any(SIZE.encode() in path.read_bytes() for path in logged)
+        for name, value in zip(names, values, strict=True):
+            if value:
+                monkeypatch.setenv(name, value)
+        assert ex.submit(lambda: [len(os.getenv(it, "")) for it in names]).result() == list(map(len, values))
+    logged = [path.read_bytes() for path in cluster.secret_file.parent.glob("coordinator*/**/*") if path.is_file()]
+    # The log has pickles in base 64, whose text depends on the position of a value.
+    forms = [SIZE.encode(), later.encode(), *(base64.b64encode(later[at : at + 24].encode()) for at in range(3))]
+    assert logged and not any(form in each for form in forms for each in logged)
+
+
+def test_a_later_variable_replaces_neither_that_of_the_machine_nor_that_of_the_executor(cluster, monkeypatch):
+    names = ["OMP_NUM_THREADS", "SLURM_ARRAY_TASK_ID"]
+    for name in names:
+        monkeypatch.setenv(name, "7")
+    with Executor(cluster, environment={"SLURM_ARRAY_TASK_ID": "4"}) as ex:
+        assert list(ex.map(os.getenv, names)) == ["1", "4"]
 
 
 def test_calls_that_crash_alike_cause_one_warning_at_the_line_of_the_executor(cluster, tmp_path, caplog):

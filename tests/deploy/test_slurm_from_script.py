@@ -50,13 +50,14 @@ def work(folder):
         file.write("x")
     while not (folder / "gate").exists():
         time.sleep(0.05)
-    assert (os.environ["OF_SCRIPT"], os.environ["OF_MACHINE"]) == ("secret", "machine")
+    assert (os.environ["OF_SCRIPT"], os.environ["OF_MACHINE"], time.tzname[0]) == ("secret", "machine", "JST")
     return os.environ["WORD"], sorted(name for name in os.environ if name.startswith("SLURM_"))
 
 os.environ.update(OF_SCRIPT="secret", OF_MACHINE="script")
 setup = "export WORD=set SLURM_GTIDS=0 SLURM_CPUS_ON_NODE=1"
 options = {"setup": setup, "scratch": "$QUEUE/../local", "listen": "127.0.0.1", "cluster": "lab"}
 with Cluster.slurm(max=1, slots=1, **options) as cluster, Executor(cluster) as ex:
+    os.environ.update(OF_MACHINE="later", TZ="JST-9")
     print(*ex.submit(work, pathlib.Path(sys.argv[1])).result(), flush=True)
     os.fork()  # The child keeps the script's pipes open.
     sys.stdin.read()

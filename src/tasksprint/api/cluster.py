@@ -31,7 +31,7 @@ from tasksprint.api.status import LIVE, add_client_activity, list_clients, print
 from tasksprint.apps import APPS
 from tasksprint.basics.units import counted
 from tasksprint.local.cluster import LocalCluster
-from tasksprint.programs import site_variables
+from tasksprint.programs.site_variables import ScriptVariables, inherited
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN
@@ -108,6 +108,7 @@ class Cluster:
         if slots is not None:
             _check_range("slots", slots, 1, 1024)
         data_dir = None if folder is None else Path(folder).absolute()
+        variables = ScriptVariables()
         local = LocalCluster(
             replicas=coordinators,
             clients=clients,
@@ -115,7 +116,7 @@ class Cluster:
             data_dir=data_dir,
             in_memory=True,
             restart_stopped=False,
-            environment=site_variables.inherited(site_variables.of_script()),
+            environment=inherited(variables.first),
         )
 
         async def wait_for_clients(connection: ClusterConnection) -> None:
@@ -128,7 +129,7 @@ class Cluster:
         self._is_local = True
         self._open(BlockingConnection(start_local(local), local), wait_for_clients)
         addresses, secret_file = tuple(local.coordinators), local.folder / "secret"
-        self._address = ClusterAddress(addresses, local.identity.cluster, secret_file, is_own=True)
+        self._address = ClusterAddress(addresses, local.identity.cluster, secret_file, variables=variables)
         return self
 
     @classmethod

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from tasksprint import limits
 from tasksprint.basics.names import login_name
+from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN, default_cluster_name, default_secret_file, read_login
@@ -36,7 +37,7 @@ class ClusterAddress:
     # Returns the addresses at which the coordinators were last seen by other means. If all of them have moved at once,
     # as the only coordinator does when it restarts on another login host, none is left to announce the new addresses.
     latest: Callable[[], Sequence[str]] = field(default=tuple, compare=False)
-    is_own: bool = field(default=False, compare=False)  # Whether this process has started the cluster, and stops it.
+    variables: ScriptVariables | None = field(default=None, compare=False)  # Set if this process has started it.
     owner: object = field(default=None, compare=False)  # An object that stops the cluster when it is collected.
 
     def read_secret(self) -> bytes:

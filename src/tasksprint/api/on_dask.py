@@ -22,8 +22,8 @@ from tasksprint.api.connect import ClusterAddress
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
-from tasksprint.programs import site_variables
 from tasksprint.programs.child import MACHINE_VARIABLES
+from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -50,7 +50,7 @@ class ClusterOnDask:
         self._name = f"dask-{secrets.token_hex(3)}"
         self._errors: set[str] = set()
         # A worker has its own installation and devices.
-        self._variables = site_variables.of_script([*MACHINE_VARIABLES, *site_variables.matching(["PYTHON*", "LD_*"])])
+        self._variables = ScriptVariables(*OF_SESSION, *MACHINE_VARIABLES, "PYTHON*", "LD_*")
 
     @asynccontextmanager
     async def start(self) -> AsyncIterator[ClusterConnection]:
@@ -65,11 +65,11 @@ class ClusterOnDask:
             except LocalError as error:
                 raise ClusterError(str(error)) from None
             secret = _saved_secret(home)
-            self.address = ClusterAddress((ready["address"],), self._name, home / "secret", is_own=True)
+            self.address = ClusterAddress((ready["address"],), self._name, home / "secret", variables=self._variables)
             # The token need not expire, because the cluster ends with the script.
             token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
             dask.subscribe_topic(self._name, self._warn)
-            for plugin in _plugins(self._name, tokens.write(token), dask.id, self._variables):
+            for plugin in _plugins(self._name, tokens.write(token), dask.id, self._variables.first):
                 await dask.register_plugin(plugin)
             stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())

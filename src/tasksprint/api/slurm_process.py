@@ -26,6 +26,7 @@ from tasksprint.api.slurm_options import SlurmOptions
 from tasksprint.basics.user_warnings import for_this_line
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.detached import OwnedService
+from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables
 from tasksprint.submitter.errors import ClusterError
 
 MODULE = "tasksprint.deploy.slurm.for_script"
@@ -65,8 +66,8 @@ class SlurmProcess:
     def address(self) -> ClusterAddress:
         """Wait until the coordinator is ready, and return its address. Raises ClusterError."""
         ready = self._ready.result()
-        secret_file = Path(ready.secret_file)
-        return ClusterAddress((ready.address,), self._name, secret_file, lambda: self._addresses, is_own=True)
+        secret_file, variables = Path(ready.secret_file), ScriptVariables(*OF_SESSION)
+        return ClusterAddress((ready.address,), self._name, secret_file, lambda: self._addresses, variables)
 
     def close(self) -> None:
         """Cancel the allocations and delete the cluster, and wait for that. A failure is logged."""

@@ -195,7 +195,7 @@ class Session:
                 self.residents.find_earlier()
             self.named.adopt_running()
             job.calls.restart_listeners += runner.on_restart, self.residents.on_restart
-            kind = {"is_local": job.is_local, "is_own": job.backend.is_own}
+            kind = {"is_local": job.is_local, "is_own": job.is_own}
             stalls = report_stalls(job, StallWarnings(runner.by_task, runner.fail_same_options, self._break, **kind))
             self._shutdown_task = asyncio.create_task(self._shut_down())
             tasks += [self._shutdown_task, asyncio.create_task(self._receive_ends()), asyncio.create_task(stalls)]

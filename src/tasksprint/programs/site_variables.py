@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
 from tasksprint.sdk import inheritance
@@ -23,8 +23,8 @@ FOR_INSTALLER = (
 # These say where to install, which is not the site's choice here.
 NOT_FOR_INSTALLER = ("PIP_USER", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_PYTHON", "PIP_REQUIRE_V*", "UV_PYTHON")
 NEVER_PASSED = ("TASKSPRINT_*",)  # The rules for these are elsewhere, and withhold the path of the secret.
-# These describe the script's own session or Slurm job, and would mislead a call.
-OF_SESSION = (*NEVER_PASSED, "SLURM_*", "SSH_CONNECTION", "PWD", "OLDPWD")
+# These describe the script's own session or Slurm job, and would mislead a call on another machine.
+OF_SESSION = ("SLURM_*", "SSH_CONNECTION")
 
 
 def parse_names(text: str) -> list[str]:
@@ -44,13 +44,25 @@ def matching(patterns: Iterable[str], without: Iterable[str] = NEVER_PASSED) -> 
     def matches(name: str, some: Iterable[str]) -> bool:
         return any(fnmatchcase(name, pattern) for pattern in some)
 
-    return {name: os.environ[name] for name in os.environ if matches(name, patterns) and not matches(name, without)}
+    found = os.environ.copy().items()
+    return {name: value for name, value in found if matches(name, patterns) and not matches(name, without)}
 
 
-def of_script(withheld: Collection[str] = ()) -> dict[str, str]:
-    """Return the variables of this process that the calls get on a cluster that it starts."""
-    names = [name for name in os.environ if re.fullmatch(r"[A-Za-z]\w*", name, re.ASCII) and name not in withheld]
-    return {name: value for name, value in matching(["*"], OF_SESSION).items() if name in names}
+class ScriptVariables:
+    """The variables of this process that the calls get on a cluster that it starts. `withheld` has patterns."""
+
+    def __init__(self, *withheld: str) -> None:
+        self._withheld = (*NEVER_PASSED, "PWD", "OLDPWD", *withheld)
+        self.first = self._present()
+
+    def changes(self) -> dict[str, tuple[str | None, str | None]]:
+        """Return the first and the present value of each variable that has changed. None stands for an unset one."""
+        now = self._present()
+        return {name: (self.first.get(name), now.get(name)) for name, _ in self.first.items() ^ now.items()}
+
+    def _present(self) -> dict[str, str]:
+        found = matching(["*"], self._withheld).items()
+        return {name: value for name, value in found if re.fullmatch(r"[A-Za-z]\w*", name, re.ASCII)}
 
 
 def inherited(variables: Mapping[str, str]) -> dict[str, str]:

@@ -25,7 +25,7 @@ from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deplo
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import autoscaler, batch, commands, elastic, heartbeat
 from tasksprint.local.errors import LocalError
-from tasksprint.programs import site_variables
+from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables, inherited
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
 from tasksprint.wire import queries
@@ -152,6 +152,7 @@ def _report(line: str) -> None:
 
 if __name__ == "__main__":
     # Each client takes the values from its Slurm job, so a variable that Slurm sets has the machine's value.
-    os.environ.update(site_variables.inherited(site_variables.of_script(commands.misleading_variables(os.environ))))
+    of_script = ScriptVariables(*OF_SESSION, *commands.misleading_variables(os.environ))
+    os.environ.update(inherited(of_script.first))
     with open(0, "rb", buffering=0, closefd=False) as stream:  # A buffer could swallow what follows the request.
         ScriptCluster(msgspec.json.decode(stream.readline(), type=Request)).run()

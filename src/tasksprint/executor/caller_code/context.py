@@ -20,8 +20,9 @@ from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.script_imports import ScriptImports
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
+from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.worker import coverage_measurement, settings, working_directory
+from tasksprint.worker import coverage_measurement, later_variables, settings, working_directory
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import understood
 from tasksprint.worker.pickling.by_value import Call
@@ -41,7 +42,8 @@ LOGGED_BYTES = 4 * limits.MIB
 class ContextOwner(pickles.Owner, Protocol):
     """What `Contexts` needs in order to send a context to the cluster."""
 
-    is_own: bool  # Whether the script has started the cluster. Workers then get its directory and logging levels.
+    # It is set if the script has started the cluster. Workers then also get its directory and logging levels.
+    variables: ScriptVariables | None
 
     def log(self, pickled: Pickled) -> Shared: ...
 
@@ -94,6 +96,7 @@ class Contexts:
         self.initializer: tuple[Pickled, GlobalsTable] | None = None
         self._first_environment = dict(os.environ)  # The environment that a local cluster was started with.
         self._setup: Setup | None = None
+        self._variables: Shared | None = None  # The script's changes to those that a `Cluster` has inherited.
         self._local: tuple[list[str], bytes] = [], b""  # On a local cluster, `sys.path` and the key for managers.
         self._uploads: dict[bytes, list[Shared]] = {}  # The chunks of each archive or snapshot, by its checksum.
         # Every context that was sent. Their uploaded data must stay alive, because the cluster may have to rerun a
@@ -131,7 +134,12 @@ class Contexts:
         calls, is_local = [*settings.changed().values()] if inherits else [], self._owner.is_local
         if preparation.seeds_torch:
             calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
-        if self._owner.is_own and not self._files:
+        changes = variables.changes() if (variables := self._owner.variables) else {}
+        if changes := {name: each for name, each in changes.items() if name not in preparation.environment}:
+            # The log gets only the digest of an upload. The salt keeps a short secret from being guessed from that.
+            self._variables = self._owner.give(plain((changes, secrets.token_bytes())))
+            calls.insert(0, (later_variables.__name__, "apply", (self._variables.number,), {}))
+        if variables and not self._files:
             calls.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
         method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
         if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
@@ -150,7 +158,7 @@ class Contexts:
             warning_filters=describe_filters() if inherits else None,
             process_settings=calls,
             folder=os.getcwd() if is_local else "",
-            **(_loggers() if is_local or self._owner.is_own else {}),
+            **(_loggers() if is_local or variables else {}),
         )
 
     def _send(self, setup: Setup) -> SentContext:
@@ -164,6 +172,7 @@ class Contexts:
         parts = {*chunks, *(part for archive in packed for part in archive.parts)}
         given |= {it.number: it for each in self._uploads.values() for it in each if it.number in parts}
         given |= {number: it for each in self._of_initializer() for number, it in each.given.items()}
+        given |= {self._variables.number: self._variables} if self._variables else {}
         if owner.is_temporary or len(made.data) <= INLINE_BYTES:
             return SentContext(owner.write(made) if owner.is_temporary else made.blob, given)
         shared = owner.log(made) if len(made.data) <= LOGGED_PART_BYTES else owner.give(made)

@@ -284,7 +284,7 @@ class LendingPickler(Pickler):
             try:  # The object is not simply refused, because a subclass may have a pickle of its own.
                 Pickler(io.BytesIO(), Pickled(b"", []), self._owner, Arrays()).dump(value)
             except (RuntimeError, TypeError) as error:  # The original message does not say where it can be shared.
-                error.args = ("only a local Executor without a `folder` can share it with its workers",)
+                error.args = ("only a local Executor without a `folder` or a `Cluster` can share it with workers",)
                 raise
         is_mapped = layout.is_array(value) and shared_memory.is_mapped(value) and memmaps.mapped_root(value) is None
         if is_mapped and self._owner and self._owner.is_temporary:

@@ -20,6 +20,7 @@ from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
+from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
@@ -58,8 +59,8 @@ class Backend(Protocol):
         """Whether the cluster and its files are removed when the Executor shuts down."""
 
     @property
-    def is_own(self) -> bool:
-        """Whether the cluster is a `Cluster` that the script has started."""
+    def variables(self) -> ScriptVariables | None:
+        """What the cluster has inherited, if it is a `Cluster` that the script has started."""
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
         """Create the event loop that the session's thread runs."""
@@ -71,7 +72,7 @@ class Backend(Protocol):
 class LocalBackend:
     """A cluster on this machine that belongs to the Executor. With a `folder`, its data persists between runs."""
 
-    is_own = False
+    variables = None
 
     def __init__(self, slots: int, coordinators: int, folder: Path | None, environment: Mapping[str, str]) -> None:
         if warning := fallback_warning():
@@ -126,8 +127,8 @@ class RemoteBackend:
     is_temporary = False
 
     @property
-    def is_own(self) -> bool:
-        return self.address.is_own
+    def variables(self) -> ScriptVariables | None:
+        return self.address.variables
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
         return new_background_loop()

@@ -33,6 +33,7 @@ class ExecutorJob:
         self.backend, self.settings, self.thread = backend, settings, thread
         self.nodes = backend.nodes
         self.is_local = self.nodes is not None
+        self.is_own = backend.variables is not None  # Whether the cluster is a `Cluster` that the script has started.
         self.gate = self.nodes.gate_name if self.nodes is not None else ""
         # The session's thread writes, and any thread reads:
         self.cluster: Future[OpenBackend] = Future()  # Resolved when the cluster has been started or reached.
@@ -56,7 +57,7 @@ class ExecutorJob:
         self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
         self.restarts = RestartWarnings(self.thread, self.clients)
-        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=self.backend.is_own)
+        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=self.is_own)
 
     async def close(self) -> None:
         try:
@@ -72,7 +73,7 @@ class ExecutorJob:
         # Include what an autoscaler can add. It sees only the calls that were sent, and `map` sends a few per worker.
         live = sum(row["slots"] for row in (await self.clients.get()).values())
         self.workers = live + self.clients.autoscaler.get("spare_slots", 0) or 1
-        self.may_grow = not live or bool(self.clients.autoscaler) or self.backend.is_own
+        self.may_grow = not live or bool(self.clients.autoscaler) or self.is_own
 
     async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
         while True:
@@ -91,7 +92,7 @@ class ExecutorJob:
         has_slots = any(row["slots"] for row in (await self.clients.get()).values())
         if autoscaler := self.clients.autoscaler:
             return waited_s < AUTOSCALER_REACTS_S or bool(autoscaler.get("queued") or autoscaler.get("problem"))
-        return self.backend.is_own and not has_slots
+        return self.is_own and not has_slots
 
     # --- Tasks ---
 

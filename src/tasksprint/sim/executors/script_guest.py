@@ -44,7 +44,7 @@ class SimulatedBackend:
     """The backend of every Executor in the script, whichever cluster the script asks for."""
 
     nodes = None
-    is_temporary = is_own = False
+    is_temporary, variables = False, None
 
     def __init__(self, setup: ScriptSetup, *, replaces_local: bool) -> None:
         self._setup, self.replaces_local = setup, replaces_local

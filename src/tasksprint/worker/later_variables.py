@@ -1,0 +1,24 @@
+"""Repeats what a script has changed in its environment since it started a `Cluster`."""
+
+from __future__ import annotations
+
+import os
+import time
+
+from tasksprint.sdk import inheritance
+from tasksprint.worker.pickling import given
+
+
+def apply(upload: int) -> None:
+    """Apply the uploaded result of `ScriptVariables.changes`, except where this machine has its own value."""
+    changes, _salt = given.result(upload)
+    if inheritance.ASSIGNED_GPUS in os.environ:
+        changes.pop("CUDA_VISIBLE_DEVICES", None)
+    for name, (first, value) in changes.items():
+        if os.getenv(name) != first:
+            continue
+        if value is None:
+            del os.environ[name]
+        else:
+            os.environ[name] = value
+    time.tzset()
