@@ -19,8 +19,8 @@ class Counterparts:
         self.objects: dict[int, Any] = {}
         self.applied: dict[int, graph.Record] = {}  # The version of its record that each object has been compared with.
         self.originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
-        # Each gives an object the state that the imports alone have given it.
-        self.rewinders: dict[int, Callable[[], object] | None] = {}
+        # The state that the imports alone have given each object: its fields, or a function that restores a leaf.
+        self.rewinders: dict[int, dict[Step, Any] | Callable[[], object] | None] = {}
         self.unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         self._numbers: dict[int, int] = {}  # The inverse of `objects`, by `id`.
 

@@ -23,28 +23,36 @@ class ImportEffects:
 
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         """
-        values = {number: self._own.objects[number] for number in self._own.originals if number in self._own.objects}
-        before = {number: layout.fields_of(value) for number, value in values.items()}
-        leaves = [number for number, record in self._own.applied.items() if record.kind == graph.LEAF]
+        own = self._own
+        values = {number: own.objects[number] for number in own.originals if number in own.objects}
+        # A call may import many modules, so the objects that nothing has changed must cost little.
+        known = {number: it for number in values if isinstance(it := own.rewinders.get(number), dict)}
+        before = {number: layout.fields_again(value, known.get(number, {})) for number, value in values.items()}
+        changed = {id(values[number]) for number, fields in known.items() if fields is not before[number]}
+        leaves = [number for number, record in own.applied.items() if record.kind == graph.LEAF]
         restorers = list(map(self._restorer, leaves))
-        rewound = [number for number in [*leaves, *values] if rewinds and number in self._own.rewinders]
+        rewound = [number for number in [*leaves, *values] if rewinds and number in own.rewinders]
         # A library has a record for each global, and the earliest has seen none of the script's changes.
-        for rewind in filter(None, map(self._own.rewinders.get, reversed(rewound))):
-            rewind()
+        for number in reversed(rewound):
+            if number in known and id(values[number]) in changed:
+                self._put_back(number, known[number])
+            elif callable(rewind := own.rewinders[number]):
+                rewind()
         try:
             yield
         finally:
+            after = {number: layout.fields_again(value, before[number]) for number, value in values.items()}
             for number in rewound:
-                self.remember(number)
+                self.remember(number, after.get(number))
             for restore in filter(None, restorers):
                 restore()
-            for number, value in values.items():
-                deleted = {step: MISSING for step in self._own.originals.get(number, ()) if isinstance(step, str)}
+            for number in (it for it, fields in after.items() if fields is not before[it]):
+                deleted = {step: MISSING for step in own.originals.get(number, ()) if isinstance(step, str)}
                 # The import's value is better than none, for a field that the script has failed to send.
                 made = {
-                    step: layout.fields_of(value).get(step, MISSING)
-                    for step in self._own.unsent.get(number, ())
-                    if before[number].get(step) is self._own.originals[number].get(step)
+                    step: after[number].get(step, MISSING)
+                    for step in own.unsent.get(number, ())
+                    if before[number].get(step) is own.originals[number].get(step)
                 }
                 self._put_back(number, deleted | before[number] | made)
 
@@ -79,9 +87,5 @@ class ImportEffects:
         self._own.rewinders = dict.fromkeys(self._own.rewinders)
 
     def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
-        """Make the present state of an object, which has these fields, the one to which an import rewinds it."""
-        value = self._own.objects[number]
-        if number in self._own.originals:
-            self._own.rewinders[number] = partial(self._put_back, number, fields or layout.fields_of(value))
-        else:
-            self._own.rewinders[number] = trial_copies.restorer(value)
+        """Make the present state the one to which an import rewinds an object. A leaf has no `fields`."""
+        self._own.rewinders[number] = trial_copies.restorer(self._own.objects[number]) if fields is None else fields

@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from enum import Enum, EnumType
 from functools import lru_cache, partial
 from itertools import islice, takewhile
+from operator import is_
 from types import (
     BuiltinFunctionType,
     CellType,
@@ -198,6 +199,22 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif kind is partial:
         found.update(enumerate([value.func, value.args, value.keywords]))
     return found
+
+
+def fields_again(value: Any, earlier: dict[Step, Any]) -> dict[Step, Any]:
+    """Like `fields_of`, but return `earlier` itself if nothing has changed. That is much faster for common objects."""
+    if (kind := type(value)) is list:
+        is_same = len(value) == len(earlier) and all(map(is_, value, earlier.values()))
+    elif is_same := kind is dict or _has_only_attributes(kind):
+        parts = value if kind is dict else own_dict(value)
+        is_same = all(map(is_, parts.values(), earlier.values()))
+        is_same = is_same and list(zip(parts) if kind is dict else parts) == list(earlier)
+    return earlier if is_same or not changed_steps(earlier, found := fields_of(value)) else found
+
+
+@once_per_class
+def _has_only_attributes(kind: type) -> bool:
+    return is_open(kind) and not (_slots(kind) or issubclass(kind, dict | list | WeakValueDictionary))
 
 
 def global_at(module: str, name: str) -> Any:
