@@ -42,7 +42,7 @@ class HashedData:
     def _hashing(self, top: Route) -> list[Link]:
         """Return the statements of a global's module that use it, and have called `hash` in a fresh import."""
         calls = self._imported().get((graph.HASHING, top[0]), ()) if any(self._code.modules_with("hash")) else ()
-        used = (each for each in links(str(top[0])) if top in each.used) if calls else ()
+        used = links(str(top[0])).get(top, ()) if calls else ()
         return [each for each in used if any(each.span[0] <= it < each.span[1] for it in calls)]
 
     def _may_be_changed(self, top: Route) -> bool:

@@ -100,7 +100,7 @@ def inputs_of(top: Route) -> set[Route]:
     """Return the globals from which the module's statements compute another."""
     from tasksprint.worker.caller_code.statements import links
 
-    return {it for each in links(str(top[0])) if top in each.results for it in each.inputs}
+    return {it for each in links(str(top[0])).get(top, ()) if top in each.results for it in each.inputs}
 
 
 def is_item(route: Route) -> bool:

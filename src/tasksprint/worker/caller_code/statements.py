@@ -43,7 +43,7 @@ class Link(NamedTuple):
 def using(top: Route, code: UserCode) -> list[Link]:
     """Return the statements of all imported modules that use a global."""
     modules = (name for name in code.modules_with(str(top[1])) if name in sys.modules)
-    return [each for name in modules for each in links(name) if top in each.used]
+    return [each for name in modules for each in links(name).get(top, ())]
 
 
 def linked(starts: Iterable[Route], is_member: Callable[[Route], bool], code: UserCode) -> set[Route]:
@@ -57,12 +57,21 @@ def linked(starts: Iterable[Route], is_member: Callable[[Route], bool], code: Us
 
 
 @cache  # A worker restarts for another version of a module.
-def links(module: str) -> list[Link]:
-    """Return a link for each statement of an imported module, and one for each imported global and its origin."""
+def links(module: str) -> dict[Route, list[Link]]:
+    """Return the links of an imported module by the globals that they use."""
+    found: dict[Route, list[Link]] = {}
+    for link in _all_links(module):
+        for top in link.used:
+            found.setdefault(top, []).append(link)
+    return found
+
+
+def _all_links(module: str) -> Iterator[Link]:
+    """Yield a link for each imported global and its origin, and one for each statement."""
     tree, origins, _ = source_of(module)
     body = tree.body if tree else []
     definitions = {each.name: each for each in body if isinstance(each, _DEFINITIONS)}
-    found = [Link({(module, name), origin}, set(), set()) for name, origin in origins.items()]
+    yield from (Link({(module, name), origin}, set(), set()) for name, origin in origins.items())
 
     def globals_in(nodes: Iterable[ast.AST]) -> Iterator[Route]:
         for node in nodes:
@@ -83,8 +92,7 @@ def links(module: str) -> list[Link]:
         is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or decorators)
         start = min(it.lineno for it in [statement, *decorators]), statement.col_offset
         end = statement.end_lineno, statement.end_col_offset
-        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, (start, end)))
-    return found
+        yield Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, (start, end))
 
 
 def _at_import(node: ast.AST) -> Iterator[ast.AST]:
