@@ -39,6 +39,26 @@ def test_a_later_module_does_not_repeat_the_effects_of_an_earlier_import(tmp_pat
     assert run(tmp_path, module, text) == "(True, ['a'], 6)\nTrue\n"
 
 
+@pytest.mark.parametrize("load", ["import plugin", "plugin = __import__('plug' + 'in')"])
+@pytest.mark.parametrize("kind", ["Own", "lab.Entry"])
+def test_what_a_later_module_registers_is_the_object_of_the_workers_import(tmp_path, load, kind):
+    (tmp_path / "plugin.py").write_text(
+        f"import lab, sqlite3\nclass Own(lab.Entry): ...\nONE = {kind}()\nONE.link = sqlite3.connect(':memory:')\n"
+        "lab.ALL.append(ONE)\ndef look(): return lab.ALL == [ONE], lab.look()"
+    )
+    module = """
+        class Entry: ...
+        ALL = []
+        def look(): return [each.link.execute("select 1").fetchone() for each in ALL]
+    """
+    text = f"""
+        print(ex.submit(lab.look).result())
+        {load}
+        print(ex.submit(plugin.look).result())
+    """
+    assert run(tmp_path, module, text) == "[]\n(True, [(1,)])\n"
+
+
 def test_a_patch_ends_in_the_workers_too(tmp_path):
     module = """
         class Box:

@@ -150,7 +150,7 @@ class ModuleSnapshots:
 
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():
-            self._cover(has_modules=False)
+            self._cover(has_modules=True)
             self._refresh(changed, is_deep=False)
 
     # --- Records ---
@@ -172,11 +172,16 @@ class ModuleSnapshots:
 
     def _extend(self, starts: Iterable[int]) -> bool:
         """Add objects to the snapshot, with everything that they refer to. Return whether any was new."""
-        waiting, size = list(starts), len(self._base)
+        waiting, size, findable = list(starts), len(self._base), set[int]()
         for number in waiting:  # Breadth first, so that the limits are spent near the modules' globals.
             if number not in self._base and number in self._objects.nodes:
                 is_new = number not in self._changes
                 found = self._base[number] = self._described(number, None) if is_new else self._changes.pop(number)
+                # If it was a change, a new module has registered it in an older one. A worker's import makes it too.
+                if (parent := self._objects.nodes[number].parent) in findable:
+                    found.record = found.record._replace(parent=parent)
+                if found.record.kind == graph.ROOT or found.record.parent >= 0:
+                    findable.add(number)
                 waiting += [*found.parts, found.record.parent]
                 self._base_modules |= found.modules
                 self._base_names |= found.names
