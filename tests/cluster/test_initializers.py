@@ -86,6 +86,7 @@ if __name__ == "__main__":
 KEPT = {
     "attribute": ("APP.scale = 10", "APP.results.append(1)", "APP.scale"),
     "key": ("STATE['scale'] = 10", "STATE['done'] += 1", "STATE['scale']"),
+    "long table": ("STATE.update(dict.fromkeys(range(20_000)))", "STATE['done'] += 1", "len(STATE)"),
     "deleted key": ("del STATE['old']", "STATE['done'] += 1", "'old' in STATE"),
     "connection": ("APP.inner['link'] = lab.new_link()", "APP.scale += 1", "APP.inner['link'].total_changes"),
     "beside a long list": ("STATE['scale'] = 10", "STATE['done'] += 1", "STATE['scale'], len(STATE['long'])"),

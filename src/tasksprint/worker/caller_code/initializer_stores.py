@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from itertools import islice
+from itertools import chain, islice
 from types import FunctionType
 from typing import Any
 
@@ -36,6 +36,7 @@ class InitializerStores:
         self._namespace, self._is_from_script = namespace, is_from_script
         # For each global, the routes at which the initializer has stored something, and what was there before.
         self._stores: dict[str, dict[Route, Any]] = {}
+        self._unread: dict[str, list[Iterator[tuple[Route, Any]]]] = {}  # More of them, which `merged` reads.
         self._initializer: Any = None
 
     @contextmanager
@@ -52,11 +53,17 @@ class InitializerStores:
                 self._stores[name] = {(): before.get(name, MISSING)}
             elif name in parts:
                 changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
-                self._stores[name] = changed | dict(each for part in parts[name] for each in _changes(*part))
+                self._stores[name], self._unread[name] = changed, []
+                for route, part, fields in parts[name]:
+                    if type(part) in (dict, defaultdict) and len(part) > FIELDS_MAX:  # A copy is much faster.
+                        self._unread[name].append(_changes(route, part.copy(), fields))
+                    else:
+                        changed.update(_changes(route, part, fields))
 
     def merged(self, name: str, new: Any, *, is_rebound: bool) -> Any:
         """Return the value that a global should have, given the script's new version, which this may change."""
         own, stores = self._namespace.get(name, MISSING), self._stores.get(name, {})
+        stores.update(chain(*self._unread.pop(name, ())))
         if any(stores):  # A cache may depend on what the script changes, and the calls can fill it again.
             holders = [*self._namespace.values(), *{type(part) for _, part, _ in _parts(own)}]
             caches = _caches(holders, self._initializer)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from enum import Enum, EnumType
 from functools import lru_cache, partial
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from operator import is_
 from types import (
     BuiltinFunctionType,
@@ -189,11 +189,9 @@ def fields_of(value: Any) -> dict[Step, Any]:
         with suppress(AttributeError, ValueError):
             found[name] = slot.__get__(value)
     if issubclass(kind, dict):
-        items = list(_dict_base(kind).items(value))
-        if all(is_atom(key) for key, _ in items):
-            found.update(((key,), each) for key, each in items)
-        else:
-            found.update(enumerate(each for pair in items for each in pair))
+        items = list(chain.from_iterable(_dict_base(kind).items(value)))
+        has_atoms = all(map(is_atom, items[::2]))
+        found.update(zip(zip(items[::2]), items[1::2], strict=True) if has_atoms else enumerate(items))
     elif issubclass(kind, list | tuple):
         found.update(enumerate(list.copy(value) if issubclass(kind, list) else tuple.__iter__(value)))
     elif kind is partial:
@@ -333,7 +331,12 @@ def replace_in(holder: Any, replacements: Mapping[int, Any]) -> None:
 def follow(value: Any, route: Iterable[Step]) -> Any:
     """Return the part to which a route leads, or MISSING."""
     for step in route:
-        value = fields_of(value).get(step, MISSING)
+        if type(step) is tuple and issubclass(type(value), dict):  # A large holder must not be copied for one field.
+            value = dict.get(value, step[0], MISSING)
+        elif type(step) is int and type(value) is list:
+            value = next(iter(value[step : step + 1]), MISSING)
+        else:
+            value = (own_dict(value) if type(value) is ModuleType else fields_of(value)).get(step, MISSING)
     return value
 
 
