@@ -25,7 +25,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import cache, partial
 from itertools import count
 from pathlib import PurePath
 from typing import Any
@@ -56,7 +56,7 @@ _TIME_DIGITS = 4
 
 class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
-        self.records, self.code, self._environment = records, code, environment
+        self.records, self.code, self._environment = records, code, cache(environment)
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
         self._related, self.changes = RelatedValues(code), PossibleChanges(records, code)
