@@ -59,6 +59,43 @@ def test_what_a_later_module_registers_is_the_object_of_the_workers_import(tmp_p
     assert run(tmp_path, module, text) == "[]\n(True, [(1,)])\n"
 
 
+@pytest.mark.parametrize("change", ["pass", "del lab.TABLE['a']", "lab.SEEN.remove('b')", "lab.TABLE['last'] = 0"])
+def test_importing_later_modules_in_the_worker_does_not_repeat_their_registrations(tmp_path, change):
+    for name in "ab":
+        (tmp_path / f"{name}.py").write_text(f"import lab\n@lab.register\ndef {name}(): ...")
+    module = """
+        NAMES, SEEN, TABLE = [], set(), {"last": 0}
+        def register(it):
+            NAMES.append(it.__name__), SEEN.add(it.__name__)
+            TABLE.update({it.__name__: it, "last": len(NAMES)})
+            return it
+        def look(): return NAMES, sorted(SEEN), list(TABLE), TABLE["last"]
+    """
+    text = f"""
+        ex.submit(lab.look).result()
+        import a, b
+        {change}
+        print(ex.submit(lab.look).result(), lab.look(), sep="\\n")
+    """
+    of_call, of_script = run(tmp_path, module, text).splitlines()
+    assert of_call == of_script
+
+
+@pytest.mark.warns
+def test_undoing_an_import_adds_no_item_for_one_that_cannot_be_sent(tmp_path):
+    (tmp_path / "plugin.py").write_text("import lab\nlab.TABLE['plugin'] = 1")
+    (tmp_path / "lab.py").write_text("TABLE = {'a': 1}\ndef look():\n import plugin\n return [*TABLE]")
+    text = """
+        import lab, sqlite3, tasksprint
+        lab.TABLE["link"] = sqlite3.connect(":memory:")
+        lab.look()
+        del lab.TABLE["plugin"]
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.look).result())
+    """
+    assert script(tmp_path, text).stdout == "['a']\n"
+
+
 def test_a_patch_ends_in_the_workers_too(tmp_path):
     module = """
         class Box:

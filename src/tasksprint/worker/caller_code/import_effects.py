@@ -44,17 +44,18 @@ class ImportEffects:
             after = {number: layout.fields_again(value, before[number]) for number, value in values.items()}
             for number in rewound:
                 self.remember(number, after.get(number))
-            for restore in filter(None, restorers):
-                restore()
+            for restorer in filter(None, restorers):
+                restorer()
             for number in (it for it, fields in after.items() if fields is not before[it]):
-                deleted = {step: MISSING for step in own.originals.get(number, ()) if isinstance(step, str)}
-                # The import's value is better than none, for a field that the script has failed to send.
-                made = {
-                    step: after[number].get(step, MISSING)
-                    for step in own.unsent.get(number, ())
-                    if before[number].get(step) is own.originals[number].get(step)
-                }
-                self._put_back(number, deleted | before[number] | made)
+                self.restore(number, before[number])
+
+    def restore(self, number: int, before: dict[Step, Any]) -> None:
+        """Give an object the fields that it had before an import."""
+        value, originals = self._own.objects[number], self._own.originals[number]
+        deleted = {step: MISSING for step in originals if isinstance(step, str)}
+        # The import's value is better than none, for a field that the script has failed to send.
+        unsent = (step for step in self._own.unsent.get(number, ()) if before.get(step) is originals.get(step))
+        self._put_back(number, deleted | before | {step: layout.follow(value, [step]) for step in unsent})
 
     def _restorer(self, number: int) -> Callable[[], object] | None:
         """Return a function that undoes what an import does to a leaf."""

@@ -88,9 +88,9 @@ class ModuleState:
         self._buildable.clear()
         for number in earlier.keys() - changes.keys() - self._records.snapshot.records.keys():
             self._own.forget(number)
-        for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
-            with suppress(_Unavailable):
-                self._update(number)
+        numbers = sorted((earlier.keys() | changes.keys()) & self._applied.keys())
+        self._try_updates(it for it in numbers if it in self._originals and it in self._objects)
+        self._update_all(numbers)
         self.run_setups()
 
     def compare(self, name: str) -> None:
@@ -401,6 +401,21 @@ class ModuleState:
             raise _Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from None
 
     # --- Setting fields ---
+
+    def _try_updates(self, numbers: Iterable[int]) -> None:
+        """Update some objects, but undo that if it imports a module, whose effects the records already include."""
+        holders = (it for it in numbers if self._records[it].is_whole and not layout.is_long(self._objects[it]))
+        before = {it: (self._applied[it], layout.fields_of(self._objects[it])) for it in holders}
+        module_count = len(sys.modules)
+        self._update_all(before)
+        for number, (record, fields) in before.items() if len(sys.modules) != module_count else ():
+            self.import_effects.restore(number, fields)
+            self._applied[number] = record
+
+    def _update_all(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            with suppress(_Unavailable):
+                self._update(number)
 
     def _update(self, number: int) -> None:
         old, new = self._applied[number], self._records[number]

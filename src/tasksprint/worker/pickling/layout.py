@@ -267,7 +267,7 @@ def set_items(value: Any, fields: dict[Step, Any]) -> None:
     elif issubclass(type(value), dict | WeakValueDictionary):
         base = _dict_base(type(value))
         base.clear(value)
-        keyed = [(step[0], each) for step, each in fields.items() if isinstance(step, tuple)]
+        keyed = [(step[0], each) for step, each in fields.items() if isinstance(step, tuple) and each is not MISSING]
         for key, each in [*keyed, *zip(in_order[::2], in_order[1::2], strict=True)]:
             base.__setitem__(value, key, each)
 
