@@ -96,6 +96,21 @@ def test_undoing_an_import_adds_no_item_for_one_that_cannot_be_sent(tmp_path):
     assert script(tmp_path, text).stdout == "['a']\n"
 
 
+def test_a_worker_does_not_import_the_module_from_which_the_script_takes_plain_data(tmp_path):
+    (tmp_path / "other.py").write_text("VALUES = {'a': 1}")
+    text = """
+        ex.submit(lab.look).result()
+        import os, other
+        lab.DATA = other.VALUES
+        for lab.DATA["a"] in 2, 3:
+            ex.submit(lab.look).result()
+        ex.submit(os._exit, 0).exception()
+        print(ex.submit(lab.look).result())
+    """
+    module = "import sys\nDATA = None\ndef look(): return DATA, 'other' in sys.modules"
+    assert run(tmp_path, module, text) == "({'a': 3}, False)\n"
+
+
 def test_a_patch_ends_in_the_workers_too(tmp_path):
     module = """
         class Box:

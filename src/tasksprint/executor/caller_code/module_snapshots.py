@@ -97,7 +97,8 @@ class ModuleSnapshots:
         names = [name for name in modules if name in sys.modules]
         self._cover(has_modules=bool(names))
         places = [self._objects.root_at(place) for place in self.script.uses.places if not place.belongs_to_process]
-        if self._extend([*map(self._objects.root, names), *(each for each in places if each is not None)]):
+        roots = [*map(self._objects.root, names), *(each for each in places if each is not None)]
+        if self._extend(roots, are_imported=True):
             self._publish()
 
     def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:
@@ -170,17 +171,20 @@ class ModuleSnapshots:
                 self._objects.root_at(place)
             self._objects.explore()
 
-    def _extend(self, starts: Iterable[int]) -> bool:
-        """Add objects to the snapshot, with everything that they refer to. Return whether any was new."""
+    def _extend(self, starts: Iterable[int], *, are_imported: bool = False) -> bool:
+        """Add objects to the snapshot, with everything that they refer to. Return whether any was new.
+
+        With `are_imported`, they are modules that calls need. A worker then finds their objects in its own import, even
+        those that were changes until now because the module has registered them in another.
+        """
         waiting, size, findable = list(starts), len(self._base), set[int]()
         for number in waiting:  # Breadth first, so that the limits are spent near the modules' globals.
             if number not in self._base and number in self._objects.nodes:
                 is_new = number not in self._changes
                 found = self._base[number] = self._described(number, None) if is_new else self._changes.pop(number)
-                # If it was a change, a new module has registered it in an older one. A worker's import makes it too.
                 if (parent := self._objects.nodes[number].parent) in findable:
                     found.record = found.record._replace(parent=parent)
-                if found.record.kind == graph.ROOT or found.record.parent >= 0:
+                if are_imported and (found.record.kind == graph.ROOT or found.record.parent >= 0):
                     findable.add(number)
                 waiting += [*found.parts, found.record.parent]
                 self._base_modules |= found.modules
