@@ -632,3 +632,12 @@ def test_a_path_in_a_workers_directory_stays_there_although_the_script_has_its_k
             print(ex.submit(look).result())
     """
     assert script(tmp_path, text).stdout == "True\n"
+
+
+def test_a_key_that_the_script_deletes_needs_no_fresh_import(tmp_path):
+    (tmp_path / "lab.py").write_text(
+        "import ctypes, os\nctypes.CDLL(None).mkdir(b'import-%d' % os.getpid(), 0o700)\n"
+        "STATS = {'runs': 0, 'retries': 0}\ndef trim(): STATS.pop('retries')\ndef look(): return STATS"
+    )
+    script(tmp_path, SCRIPT.format(line="lab.trim()"))
+    assert len(list(tmp_path.glob("import-*"))) == 2
