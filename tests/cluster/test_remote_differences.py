@@ -12,7 +12,7 @@ if __name__ == "__main__":
         with tasksprint.Executor(sys.argv[1], initializer=id, initargs=[{argument}]) as ex:
             print(ex.{call}(lab.work).result())
     except Exception as error:
-        print(error, *getattr(error, "__notes__", ()))
+        print(error, error.__cause__)
 """
 
 
@@ -123,7 +123,7 @@ def test_the_rows_that_a_call_prints_as_csv_are_shown(tmp_path, cluster):
 
 
 @pytest.mark.parametrize(("line", "count"), [("open('absent')", 1), ("import absent", 1), ("{}[0]", 0)])
-def test_the_error_for_a_missing_file_has_a_note_that_says_how_to_send_it(tmp_path, cluster, line, count):
+def test_the_traceback_for_a_missing_file_says_how_to_send_it(tmp_path, cluster, line, count):
     assert run(tmp_path, cluster, f"def work(): {line}").stdout.count("Executor(files=[...])") == count
 
 

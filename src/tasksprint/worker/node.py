@@ -306,8 +306,9 @@ class Calls(Node):
         elif self._is_legacy:
             raised = (legacy.dumps_error(error), *describe_error(error))
         else:
-            self._worker.explain(error)
-            raised = (dumps_error(error, outlives_caller=durable), *describe_error(error))
+            notices.attach_to_error(error)
+            what, trace = describe_error(error)
+            raised = (dumps_error(error, outlives_caller=durable), what, trace + self._worker.advice_for(error))
         # The task log shows the call's exception. For a task that runs many calls, it shows the first exception.
         self._sprint.raised = self._sprint.raised or "\n".join(raised[1:])
         return pickle.dumps(raised)

@@ -35,7 +35,7 @@ _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 _NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
 _MISSING_NOTE = (
     "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
-    "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system."
+    "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system.\n"
 )
 
 
@@ -171,12 +171,10 @@ class Worker:
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
 
-    def explain(self, error: BaseException) -> None:
-        """Add notes to a call's exception."""
-        notices.attach_to_error(error)
+    def advice_for(self, error: BaseException) -> str:
+        """Return the text to add to a call's traceback. The exception itself must stay the same as in a pool."""
         is_missing = (type(error) is FileNotFoundError and error.filename) or type(error) is ModuleNotFoundError
-        if is_missing and self._job_directory and _MISSING_NOTE not in getattr(error, "__notes__", ()):
-            error.add_note(_MISSING_NOTE)
+        return _MISSING_NOTE if is_missing and self._job_directory else ""
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:
         """Return the variables without those that the Executor sets, and whether they are a local script's."""
