@@ -24,6 +24,7 @@ def cluster(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STUDY_SIZE", SIZE)
         patch.setenv("SLURM_ARRAY_TASK_ID", "4")
+        patch.setenv("OMP_NUM_THREADS", "1")  # The client sets the same value.
         started = Cluster.local(slots=1, folder=tmp_path_factory.mktemp("cluster"))
     with started:
         yield started

@@ -9,7 +9,7 @@ import pytest
 from tests.documents.user import run
 
 from tasksprint.dashboard.site import Metrics
-from tasksprint.programs.node_process import THREADS
+from tasksprint.sdk.inheritance import THREADS
 from tasksprint.view.vocabulary import Obstacle
 
 PROJECT = Path(__file__).resolve().parents[2]

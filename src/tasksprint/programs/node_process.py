@@ -36,10 +36,6 @@ from tasksprint.wire.node_protocol import Checkpoint, Done, Failed, Log, NodeErr
 # Failed)` would build a new union for each message.
 OUTCOMES = (Done, Failed)
 EXIT_MAX_MS = 10_000  # The longest time that a node may request for exiting after `bye`.
-THREADS = (  # The environment variables that stop numerical libraries from starting one thread per core.
-    "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
-    "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
-)  # fmt: skip
 
 
 def threads(cores: int) -> dict[str, str]:
@@ -48,7 +44,7 @@ def threads(cores: int) -> dict[str, str]:
     Variables that the Executor's script has set itself are not overridden.
     """
     inherited = os.environ if inheritance.ENVIRONMENT in os.environ else {}
-    return {name: str(max(cores, 1)) for name in THREADS if name not in inherited}
+    return {name: str(max(cores, 1)) for name in inheritance.THREADS if name not in inherited}
 
 
 @dataclass(slots=True, eq=False)

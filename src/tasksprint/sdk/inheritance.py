@@ -32,6 +32,10 @@ OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the node's job.
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"
 ASSIGNED_GPUS = "TASKSPRINT_ASSIGNED_GPUS"  # Set if the client has chosen the node's CUDA_VISIBLE_DEVICES.
+THREADS = (  # The environment variables that stop numerical libraries from starting one thread per core.
+    "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
+)  # fmt: skip
 
 
 def is_temporary(path: str) -> bool:

@@ -12,10 +12,10 @@ from tasksprint.worker.pickling import given
 def apply(upload: int) -> None:
     """Apply the uploaded result of `ScriptVariables.changes`, except where this machine has its own value."""
     changes, _salt = given.result(upload)
-    if inheritance.ASSIGNED_GPUS in os.environ:
-        changes.pop("CUDA_VISIBLE_DEVICES", None)
+    # The client has chosen these, perhaps with the script's first value.
+    assigned = [*inheritance.THREADS, *(["CUDA_VISIBLE_DEVICES"] if inheritance.ASSIGNED_GPUS in os.environ else [])]
     for name, (first, value) in changes.items():
-        if os.getenv(name) != first:
+        if name in assigned or os.getenv(name) != first:
             continue
         if value is None:
             del os.environ[name]
