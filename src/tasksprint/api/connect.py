@@ -37,7 +37,8 @@ class ClusterAddress:
     # Returns the addresses at which the coordinators were last seen by other means. If all of them have moved at once,
     # as the only coordinator does when it restarts on another login host, none is left to announce the new addresses.
     latest: Callable[[], Sequence[str]] = field(default=tuple, compare=False)
-    variables: ScriptVariables | None = field(default=None, compare=False)  # Set if this process has started it.
+    # What the cluster has inherited, if this process has started it.
+    variables: ScriptVariables | None = field(default=None, compare=False)
     owner: object = field(default=None, compare=False)  # An object that stops the cluster when it is collected.
 
     def read_secret(self) -> bytes:

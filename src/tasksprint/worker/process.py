@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
 _NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
-_MISSING_NOTE = (
+_MISSING_ADVICE = (
     "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
     "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system.\n"
 )
@@ -174,7 +174,7 @@ class Worker:
     def advice_for(self, error: BaseException) -> str:
         """Return the text to add to a call's traceback. The exception itself must stay the same as in a pool."""
         is_missing = (type(error) is FileNotFoundError and error.filename) or type(error) is ModuleNotFoundError
-        return _MISSING_NOTE if is_missing and self._job_directory else ""
+        return _MISSING_ADVICE if is_missing and self._job_directory else ""
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:
         """Return the variables without those that the Executor sets, and whether they are a local script's."""

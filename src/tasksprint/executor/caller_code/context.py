@@ -96,7 +96,7 @@ class Contexts:
         self.initializer: tuple[Pickled, GlobalsTable] | None = None
         self._first_environment = dict(os.environ)  # The environment that a local cluster was started with.
         self._setup: Setup | None = None
-        self._variables: Shared | None = None  # The script's changes to those that a `Cluster` has inherited.
+        self._variables: Shared | None = None  # The upload of the variables that changed since a `Cluster` started.
         self._local: tuple[list[str], bytes] = [], b""  # On a local cluster, `sys.path` and the key for managers.
         self._uploads: dict[bytes, list[Shared]] = {}  # The chunks of each archive or snapshot, by its checksum.
         # Every context that was sent. Their uploaded data must stay alive, because the cluster may have to rerun a

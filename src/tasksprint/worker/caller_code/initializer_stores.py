@@ -36,7 +36,8 @@ class InitializerStores:
         self._namespace, self._is_from_script = namespace, is_from_script
         # For each global, the routes at which the initializer has stored something, and what was there before.
         self._stores: dict[str, dict[Route, Any]] = {}
-        self._unread: dict[str, list[Iterator[tuple[Route, Any]]]] = {}  # More of them, which `merged` reads.
+        # The same for long dicts. Comparing those is slow, so it waits until the script sends their global again.
+        self._unread: dict[str, list[Iterator[tuple[Route, Any]]]] = {}
         self._initializer: Any = None
 
     @contextmanager
@@ -55,7 +56,8 @@ class InitializerStores:
                 changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
                 self._stores[name], self._unread[name] = changed, []
                 for route, part, fields in parts[name]:
-                    if type(part) in (dict, defaultdict) and len(part) > FIELDS_MAX:  # A copy is much faster.
+                    if type(part) in (dict, defaultdict) and len(part) > FIELDS_MAX:
+                        # The copy keeps what calls store later from being taken for the initializer's.
                         self._unread[name].append(_changes(route, part.copy(), fields))
                     else:
                         changed.update(_changes(route, part, fields))

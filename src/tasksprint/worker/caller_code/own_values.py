@@ -194,9 +194,10 @@ class OwnValues:
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
         is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
         is_blank = own is layout.MISSING or (own is None and self.changes.may_assign(field.full_route))
-        if is_local and other is layout.MISSING and type(step) is tuple:  # A key that code spells out does not vary.
-            is_blank |= field.name in self.records.hints.strings or bool(self.code.functions_with(field.name))
-        if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what was added or deleted.
+        # A key that the code spells out is the same in each import, so a script that lacks it has deleted it.
+        lacks_key = is_local and other is layout.MISSING and type(step) is tuple
+        is_deleted = lacks_key and (field.name in self.records.hints.strings or self.code.functions_with(field.name))
+        if (is_blank or is_deleted) and is_unaltered and not is_asked:  # These are not worth a fresh import.
             return False
         if is_local and not is_unaltered and self._exists_by_variables(field, variables):
             return True
