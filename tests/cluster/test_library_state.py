@@ -156,6 +156,22 @@ def test_the_setup_may_be_in_any_function_that_the_script_calls(tmp_path, setup,
     compare(tmp_path, f"import own\n        {definition * (line == 'setup()')}\n        {line}", f"shelf.{call}")
 
 
+@pytest.mark.parametrize(
+    "line", ["import i18n", "import gettext; gettext.install('app')", "import builtins; builtins._ = str"]
+)
+def test_the_script_and_its_modules_may_use_an_added_builtin_even_during_an_import(tmp_path, line):
+    (tmp_path / "i18n.py").write_text("import gettext; gettext.install('app')")
+    (tmp_path / "texts.py").write_text("TITLE = _('a')\ndef both(): return TITLE + _('b')")
+    text = f"""
+        {line}
+        import tasksprint, texts
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(texts.both).result(), ex.submit(lambda: _("c")).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("ab c\n", "")
+
+
 def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
     compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
 

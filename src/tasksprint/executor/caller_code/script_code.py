@@ -8,17 +8,19 @@ and those that the user's functions which it calls may change.
 from __future__ import annotations
 
 import ast
+import builtins
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
-from itertools import islice
+from itertools import islice, takewhile
 from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
+from tasksprint.executor.caller_code.library_objects import Place
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner, route_to
@@ -58,6 +60,9 @@ class ScriptCode:
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
         self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
+        for name in _added_builtins() if version else ():
+            if name in self.in_functions or any(name in each.co_names for each in self._module_codes):
+                self.uses.places[Place("builtins", "", name, is_internal=True)] = None
         # The running code, and the functions that it calls, with their globals. Arguments must not be kept alive.
         self.called = [(each.code, each.scope) for each in called]
         self.reached = {each.code for each in called}
@@ -196,6 +201,14 @@ def functions_run_by(function: Any) -> set[Route]:
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
     constants = (each for code in codes for each in code.co_consts)
     return {it for each in constants for it in (each if type(each) is tuple else [each]) if type(it) is str}
+
+
+def _added_builtins() -> list[str]:
+    """Return the functions that something has added to the built-ins, as `gettext.install` does."""
+    namespace = vars(builtins).copy()
+    # The interpreter adds `open` last, and the module `site` adds `help` last.
+    added = takewhile(lambda name: name not in ("open", "help"), reversed(namespace))
+    return [name for name in added if callable(namespace[name]) and name != "get_ipython"]
 
 
 def current_version() -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -89,4 +90,6 @@ class ImportEffects:
 
     def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
         """Make the present state the one to which an import rewinds an object. A leaf has no `fields`."""
-        self._own.rewinders[number] = trial_copies.restorer(self._own.objects[number]) if fields is None else fields
+        # An import may fail without a built-in that an earlier one has added, and that one is not repeated.
+        if (value := self._own.objects[number]) is not builtins:
+            self._own.rewinders[number] = trial_copies.restorer(value) if fields is None else fields
