@@ -231,3 +231,18 @@ def test_what_the_initializer_stores_in_a_tuple_survives_a_change_to_another_ite
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("{'m': 10} {'rate': 0}\n{'m': 10} {'rate': 1}\n", "")
+
+
+@pytest.mark.warns
+def test_a_new_tuple_that_cannot_be_sent_does_not_stop_the_modules_other_changes(tmp_path):
+    (tmp_path / "lab.py").write_text("LINKS, RATE = [], 1\ndef look(): return RATE")
+    text = """
+        import lab, sqlite3, tasksprint
+        lab.LINKS.append((sqlite3.connect(":memory:"), "first"))
+        lab.RATE = 2
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert done.stdout == "2\n"
+    assert done.stderr.count("RuntimeWarning") == done.stderr.count("lab.LINKS[0] is not the same") == 1

@@ -355,7 +355,9 @@ class ModuleState:
                 raise
             # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
             is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
-            is_kept = is_made or self._is_memo(number)
+            users = self._own_values.users  # No call needs a decorated function that only a test runner calls.
+            is_unused = type(own) is FunctionType and len(route := users.route_of(number)) == 2
+            is_kept = is_made or (is_unused and not users.may_have_run(route)) or self._is_memo(number)
             if not (is_kept or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
@@ -558,6 +560,8 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
+            if holder not in self._objects:  # A new tuple cannot be built without this item.
+                raise
             self._own.unsent[holder].update(() if isinstance(step, int) else [step])
             # A library computes a cached property again, unless the script may have changed it.
             kind: type = type(self._objects[holder])

@@ -179,9 +179,8 @@ class Records:
         if self._postponed is not None and not self.is_muted:
             self._postponed.append((number, step, reason, remedy))
         elif not self[number].is_internal:
-            self.warn(
-                f"{self.describe(number, step)} is not the same in the workers as in the script: {reason}. {remedy}"
-            )
+            name, reason = self.describe(number, step), reason.removesuffix(".")
+            self.warn(f"{name} is not the same in the workers as in the script: {reason}. {remedy}")
 
     @contextmanager
     def postponing(self) -> Iterator[list[_Report]]:
