@@ -106,7 +106,7 @@ def expanded(command: Sequence[str]) -> list[str]:
     """Return the command with "@python" replaced by this machine's interpreter. Raises StartError if it is empty."""
     if not command or not command[0]:
         raise StartError("the command is empty")
-    return [sys.executable if word == PYTHON else word for word in command]
+    return [each for word in command for each in (inheritance.python() if word == PYTHON else [word])]
 
 
 def describe_exit(code: int) -> str:

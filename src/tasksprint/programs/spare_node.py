@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -30,7 +29,7 @@ def start() -> None:
         # point.
         with suppress(OSError, ValueError):
             _spare = subprocess.Popen(
-                [sys.executable, "-m", "tasksprint.sdk", module, "node"],
+                [*inheritance.python(), "-m", "tasksprint.sdk", module, "node"],
                 env={**os.environ, inheritance.IS_SPARE: "1"},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 
 # ENVIRONMENT and DESCRIPTORS are set for an Executor's local cluster. They let its nodes inherit the script's
 # environment and open files, as the workers of a `ProcessPoolExecutor` would.
@@ -10,6 +11,7 @@ ENVIRONMENT = "TASKSPRINT_INHERIT_ENVIRONMENT"  # If set, programs inherit all e
 DESCRIPTORS = "TASKSPRINT_INHERIT_DESCRIPTORS"  # The comma-separated file descriptors that programs inherit.
 # A JSON object with the script's own value, or null, for each variable that `Executor(environment=...)` sets.
 REPLACED = "TASKSPRINT_REPLACED_VARIABLES"
+OPTIONS = "TASKSPRINT_PYTHON_OPTIONS"  # The script's `python_options`, separated by spaces.
 
 # The module to import in a spare node, which a client starts before any job needs it (`programs.spare_node`).
 SPARE_MODULE = "TASKSPRINT_SPARE_MODULE"
@@ -42,3 +44,14 @@ def is_temporary(path: str) -> bool:
     """Return whether the path is inside the temporary local cluster that this process belongs to."""
     folder = os.environ.get(TEMPORARY)
     return bool(folder) and path.startswith(f"{folder}/")
+
+
+def python_options() -> list[str]:
+    """Return the options of this interpreter that change what code does. A spawned child inherits them too."""
+    utf8 = [f"-Xutf8={sys.flags.utf8_mode}"] * ("utf8" in sys._xoptions)
+    return ["-O"] * sys.flags.optimize + ["-B"] * sys.flags.dont_write_bytecode + utf8
+
+
+def python() -> list[str]:
+    """Return the command that starts an interpreter for a program."""
+    return [sys.executable, *os.environ.get(OPTIONS, "").split()]

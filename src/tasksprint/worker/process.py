@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
-_NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
+_NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED, inheritance.OPTIONS)
 _MISSING_ADVICE = (
     "The call ran on a cluster, in a directory of its own. If it needs something that only the script's machine has, "
     "use Executor(files=[...]) and a relative path, Executor(requirements=[...]), or a shared file system.\n"

@@ -11,6 +11,7 @@ import os
 import secrets
 import sys
 import threading
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
@@ -91,6 +92,8 @@ class Contexts:
 
     def __init__(self, owner: ContextOwner, preparation: Preparation) -> None:
         self._owner, self._preparation = owner, preparation
+        if sys.flags.bytes_warning:  # Reading the user's code compares constants of any type.
+            warnings.filterwarnings("ignore", category=BytesWarning, module=r"tasksprint\.")
         self.lock = threading.RLock()
         self.imports = ScriptImports(owner)
         self.initializer: tuple[Pickled, GlobalsTable] | None = None

@@ -85,6 +85,7 @@ class LocalBackend:
             **environment,
             inheritance.ENVIRONMENT: "1",
             inheritance.REPLACED: json.dumps({name: os.getenv(name) for name in environment}),
+            inheritance.OPTIONS: " ".join(inheritance.python_options()),
             inheritance.DESCRIPTORS: ",".join(map(str, self.nodes.descriptors)),
             # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from tasksprint.sdk.inheritance import python_options
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
@@ -63,7 +64,8 @@ def read(
     hash_seed: int = 0,
 ) -> Imported:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
-    command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": str(hash_seed)}
+    command = [sys.executable, *python_options(), "-P", "-c", _PROGRAM]
+    variables = {**environment, "PYTHONHASHSEED": str(hash_seed)}
     # With one seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
     with (
         suppress(Exception),
