@@ -24,6 +24,7 @@ from tasksprint.api.notebook import notebook_card
 from tasksprint.basics.units import counted
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
+from tasksprint.executor.caller_code import main_module
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.libraries import require
@@ -116,6 +117,7 @@ class Executor(ProcessPoolExecutor):
             raise ValueError("max_workers must be greater than 0")
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
+        main_module.redirect()
         preparation = Preparation(environment, requirements, files, max_tasks_per_child)
         preparation.reports_draws = isinstance(seed, DefaultSeed) and not name
         preparation.seeds_torch = not isinstance(seed, DefaultSeed)

@@ -151,16 +151,16 @@ def _has_defaults(module: ModuleType, source: SourceFile) -> bool:
 
 def functions_of(module: ModuleType) -> Iterator[FunctionType]:
     """Yield the functions and methods that a module defines, including those wrapped by common decorators."""
-    return (each for each in _functions_in(module) if each.__globals__ is vars(module))
+    return (each for each in functions_in(module) if each.__globals__ is vars(module))
 
 
 def added_functions(module: ModuleType) -> set[FunctionType]:
     """Return the functions that IPython's autoreload has added. It defines each in a copy of the module's globals."""
-    others = (each for each in _functions_in(module) if each.__globals__ is not vars(module))
+    others = (each for each in functions_in(module) if each.__globals__ is not vars(module))
     return {each for each in others if each.__globals__.get("__spec__") is (vars(module).get("__spec__") or module)}
 
 
-def _functions_in(module: ModuleType) -> Iterator[FunctionType]:
+def functions_in(module: ModuleType) -> Iterator[FunctionType]:
     seen: set[int] = set()
     waiting = list(vars(module).values())
     while waiting:

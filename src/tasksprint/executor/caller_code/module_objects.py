@@ -27,7 +27,7 @@ from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
@@ -213,8 +213,8 @@ class ModuleObjects:
         if type(value) is FunctionType and not (is_library(str(home)) and _is_library_name(value)):
             module = sys.modules.get(str(home))
             is_in_module = module is not None and vars(module) is value.__globals__
-            return graph.FUNCTION if is_in_module and (home != "__main__" or self._has_script) else graph.LEAF
-        return graph.LEAF if home == "__main__" or not by_value.is_importable(value) else graph.NAMED
+            return graph.FUNCTION if is_in_module and (home not in SCRIPT_NAMES or self._has_script) else graph.LEAF
+        return graph.LEAF if home in SCRIPT_NAMES or not by_value.is_importable(value) else graph.NAMED
 
     def _fields(self, number: int) -> dict[Step, Any]:
         node = self.nodes[number]
@@ -271,7 +271,7 @@ class ModuleObjects:
             found.names.add(content.partition(".")[0])
         elif kind == graph.FUNCTION:
             content = value.__globals__["__name__"], None if _is_plain_def(value) else _marshalled(value.__code__)
-            if content[0] == "__main__":
+            if content[0] in SCRIPT_NAMES:
                 found.names |= bytecode.globals_used(value)
                 found.modules |= bytecode.imports(value.__code__, "")
         elif kind == graph.OBJECT and (self._setup_flags(node) or _is_live(value)):
@@ -310,7 +310,7 @@ class ModuleObjects:
             kind, part = type(value), None
             if issubclass(kind, NAMED):
                 found.modules.add(str(getattr(value, "__module__", "")))
-                if value.__module__ == "__main__" and self._kind_of_named(value) != graph.LEAF:
+                if value.__module__ in SCRIPT_NAMES and self._kind_of_named(value) != graph.LEAF:
                     part = self._number(value, number, "")
             if part is None and layout.has_identity(kind):
                 part = self.numbers.get(id(value), self.numbers.get((id(value), _REFERENCE)))
@@ -365,7 +365,7 @@ def _is_library_name(function: FunctionType) -> bool:
 def _is_plain_def(function: FunctionType) -> bool:
     """Return whether the code of the function's module describes the function completely, except for its cells."""
     code, namespace = function.__code__, function.__globals__
-    is_own = function.__module__ == namespace.get("__name__") != "__main__" and may_be_user_module(function.__module__)
+    is_own = function.__module__ == namespace.get("__name__") and may_be_user_module(function.__module__)
     is_in_file = os.path.basename(code.co_filename) == os.path.basename(namespace.get("__file__") or "")
     return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
 
@@ -403,7 +403,7 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         return not is_assigned and (hasattr(kind, "__get__") or not _is_set_by_user(holder, name, script_code))
     # A method is state only if the user has replaced it.
     if (origin := inner.__globals__.get("__name__", "")) != holder.__module__:
-        return not (is_assigned or origin == "__main__" or (origin in sys.modules and not is_library(origin)))
+        return not (is_assigned or origin in SCRIPT_NAMES or (origin in sys.modules and not is_library(origin)))
     is_in_place = inner.__code__.co_qualname == f"{holder.__qualname__}.{name}"
     return is_in_place or not (is_assigned or (inner is value and _is_plain_def(inner)))
 

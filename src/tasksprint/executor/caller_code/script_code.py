@@ -246,6 +246,9 @@ def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
         if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):
             started[frame.f_code] = frame.f_globals
     outer = started | {each.__code__: vars(main) for each in functions_of(main)}
+    # A tool of the standard library, such as `python -m doctest`, changes libraries only for its own needs.
+    if (spec := vars(main).get("__spec__")) and spec.name in sys.stdlib_module_names:
+        outer = {code: scope for code, scope in outer.items() if code.co_filename != spec.origin}
     return {each: (scope, each in started) for code, scope in outer.items() for each in bytecode.nested(code)}
 
 

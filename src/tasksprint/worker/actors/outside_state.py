@@ -23,7 +23,7 @@ from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
-from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_user_module
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
 
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
@@ -230,7 +230,7 @@ def is_library(module: ModuleType) -> bool:
 
 
 def is_users_class(kind: type) -> bool:
-    return kind.__module__ == "__main__" or _is_users(sys.modules.get(kind.__module__))
+    return kind.__module__ in SCRIPT_NAMES or _is_users(sys.modules.get(kind.__module__))
 
 
 def follow(route: Route) -> Any:

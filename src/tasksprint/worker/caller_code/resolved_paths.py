@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import Effect, Path
 from tasksprint.worker.pickling.layout import MISSING, global_at
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 
 _T = TypeVar("_T")
 
@@ -219,4 +219,4 @@ def needs_no_argument(function: Any) -> bool:
 
 def is_user_scope(scope: dict[str, Any]) -> bool:
     home = str(scope.get("__name__"))
-    return home == "__main__" or (home in sys.modules and may_be_user_module(home))
+    return home in SCRIPT_NAMES or (home in sys.modules and may_be_user_module(home))

@@ -8,6 +8,7 @@ from types import ModuleType
 from typing import Any
 
 from tasksprint.worker.pickling import by_value
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES
 
 _IMPORTED = 0  # The version of a class that an import of the script has created. It stands for any.
 
@@ -47,7 +48,7 @@ class ScriptClasses:
 
 def name_in(main: ModuleType, value: Any) -> str:
     """Return the qualified name of a function or class if that name resolves to it in `main`, or else `""`."""
-    if getattr(value, "__module__", None) != "__main__":
+    if getattr(value, "__module__", None) not in SCRIPT_NAMES:
         return ""
     name: str = getattr(value, "__qualname__", "")
     top, *rest = name.split(".")

@@ -23,6 +23,7 @@ from cloudpickle import cloudpickle as internals
 
 from tasksprint.stored_names import has_stored_name
 from tasksprint.worker.pickling import blobs, exceptions
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES
 
 CachedFunction = type(functools.lru_cache(id))
 NAMED: Any = (type, types.FunctionType, CachedFunction)  # The types that `pickle` writes by name.
@@ -81,7 +82,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reduce_class(self, value: type) -> Any:
         reduced = super().reducer_override(value)
-        if reduced is NotImplemented or len(reduced) == 2:  # The class is importable or built in.
+        # The class may be importable or built in.
+        if (reduced is NotImplemented or len(reduced) == 2) and not _is_of_script(value):
             return reduced
         if made := reduce_c_type(value):
             return made
@@ -92,7 +94,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if value.__code__ is _DISPATCHER_CODE and not is_importable(value):
             registry = dict(vars(value)["registry"])
             return functools.singledispatch, (vars(value)["__wrapped__"],), registry, None, None, register_all
-        return super().reducer_override(value)
+        return self._dynamic_function_reduce(value) if _is_of_script(value) else super().reducer_override(value)
 
 
 def dumps(value: Any, pickler: Callable[..., Pickler] = Pickler) -> tuple[bytes, blobs.Buffers]:
@@ -133,14 +135,19 @@ def is_pipe(kind: type) -> bool:
     return kind.__name__ == "Connection" and kind.__module__ == "multiprocessing.connection"
 
 
+def _is_of_script(value: Any) -> bool:
+    """cloudpickle does not recognize the script in a child that `multiprocessing` has spawned."""
+    return getattr(value, "__module__", None) in SCRIPT_NAMES
+
+
 def is_importable(value: Any) -> bool:
-    """Return whether the value can be imported by its name from a module other than `__main__`."""
-    return internals._lookup_module_and_qualname(value) is not None
+    """Return whether the value can be imported by its name from a module other than the script."""
+    return internals._lookup_module_and_qualname(value) is not None and not _is_of_script(value)
 
 
 def is_sent_by_name(value: Any) -> bool:
     """Return whether a class, function or module is importable, and not registered to be pickled by value."""
-    return bool(internals._should_pickle_by_reference(value))
+    return bool(internals._should_pickle_by_reference(value)) and not _is_of_script(value)
 
 
 class UnpicklableType(pickle.PicklingError, TypeError):
@@ -169,7 +176,7 @@ def reduce_method(value: types.MethodType) -> Any:
     along with its module's globals.
     """
     function, holder, name = value.__func__, value.__self__, getattr(value, "__name__", "")
-    if is_importable(function) or getattr(function, "__module__", None) == "__main__":
+    if is_importable(function) or _is_of_script(function):
         return NotImplemented
     classes = (*(holder.__mro__ if isinstance(holder, type) else ()), *type(holder).__mro__)
     owner = next((each for each in classes if name in vars(each)), None)
@@ -237,7 +244,7 @@ def is_generated(kind: type) -> bool:
     """Return whether a third-party metaclass or base class has taken part in creating a class."""
     makers = [type(kind), *(each for each in kind.__mro__[1:] if "__init_subclass__" in vars(each))]
     homes = {each.__module__.partition(".")[0] for each in makers}
-    return bool(homes - sys.stdlib_module_names - {"__main__", "__mp_main__"})
+    return bool(homes - sys.stdlib_module_names - {*SCRIPT_NAMES})
 
 
 def _nothing(*_: Any) -> tuple[()]:

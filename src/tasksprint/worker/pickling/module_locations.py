@@ -11,8 +11,10 @@ from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import Any, NamedTuple
 
-_NEVER_USER_MODULES = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
-NOT_LIBRARIES = frozenset(["__main__", "__mp_main__", "tasksprint", "IPython", "ipykernel"])
+SPAWNED = "__mp_main__"  # The script's name in a child that `multiprocessing` has spawned.
+SCRIPT_NAMES = ("__main__", SPAWNED)
+_NEVER_USER_MODULES = frozenset([*SCRIPT_NAMES, "tasksprint", *sys.builtin_module_names])
+NOT_LIBRARIES = frozenset([*SCRIPT_NAMES, "tasksprint", "IPython", "ipykernel"])
 
 
 class Location(NamedTuple):
