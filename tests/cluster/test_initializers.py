@@ -204,3 +204,20 @@ def test_a_cache_that_a_helper_fills_does_not_outlive_the_scripts_change(tmp_pat
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("[2]\n[2]\n", "")
+
+
+def test_an_initializer_and_an_import_may_use_an_executor_of_their_own(tmp_path):
+    (tmp_path / "lab.py").write_text("import tasksprint\nwith tasksprint.Executor(1) as ex: ONE, = ex.map(abs, [-1])")
+    text = """
+        import lab, tasksprint
+        def prepare():
+            global TWO
+            with tasksprint.Executor(1) as ex: TWO = ex.submit(abs, -2).result()
+        class Adder:
+            def add(self): return lab.ONE + TWO
+        for use in (lambda ex: ex.submit(Adder().add), lambda ex: ex.actor(Adder).add()):
+            with tasksprint.Executor(1, initializer=prepare) as ex:
+                print(use(ex).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("3\n3\n", "")

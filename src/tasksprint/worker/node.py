@@ -67,7 +67,7 @@ class Calls(Node):
     """The node program of an Executor. Each task runs one call, or a *range*: a batch of short calls from a `map`."""
 
     def __init__(self) -> None:
-        given.is_node = True
+        given.is_node, given.work = True, self._sprint
         self._process = os.getpid()
         self._worker = Worker(self._sprint)
         self._is_legacy = False  # Legacy: true if the current call is in the format of release 0.2.
@@ -141,7 +141,7 @@ class Calls(Node):
         if step is not None:
             return self._run_step(step, inputs, given_by, python, prints, durable)
         call, may_spread, output = None, bool(spreads), ExitStack()
-        given.current_calls = None
+        given.begin(self._sprint, 0, ())  # An import or the initializer may use an Executor too.
         try:
             if prints and local is not None:
                 output.enter_context(local.printing_to_job_log())
