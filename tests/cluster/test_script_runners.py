@@ -6,7 +6,7 @@ import pytest
 from tests.cluster.running import python
 
 SCRIPT = """
-    import dataclasses, functools, multiprocessing, sqlite3, tasksprint
+    import dataclasses, functools, inspect, multiprocessing, sqlite3, tasksprint
     FACTOR, DATABASE, RAW = 1, sqlite3.connect(":memory:"), b"raw"
     @dataclasses.dataclass
     class Profile:  # cProfile has this name too.
@@ -21,7 +21,7 @@ SCRIPT = """
         global OFFSET
         OFFSET = 1
         with tasksprint.Executor(1, initializer=prepare) as ex:
-            print(ex.submit(run, Profile(2)).result() == Profile(21))
+            print(ex.submit(run, Profile(2)).result() == Profile(21) and inspect.ismodule(__import__(__name__)))
     if __name__ == "__main__":
         {start}
 """
@@ -35,21 +35,21 @@ def run(tmp_path, text, *arguments, **variables):
     return done.stdout
 
 
-@pytest.mark.parametrize(
-    "arguments",
-    [
-        ["-m", "cProfile", "-o", "profile", "script.py"],
-        ["-c", "import runpy; runpy.run_module('script', run_name='__main__')"],
-        ["-bb", "script.py"],
-    ],
-)
-def test_the_script_may_run_under_a_tool(tmp_path, arguments):
-    assert run(tmp_path, SCRIPT.format(start="main()"), *arguments) == "True\n"
+@pytest.mark.parametrize("options", [["-m", "cProfile", "-o", "profile"], ["-bb"]])
+def test_the_script_may_run_under_a_tool(tmp_path, options):
+    assert run(tmp_path, SCRIPT.format(start="main()"), *options, "script.py") == "True\n"
 
 
-def test_a_tool_may_run_several_scripts(tmp_path):
-    tool = "import runpy\nfor _ in 'ab': runpy.run_module('script', run_name='__main__')"
-    assert run(tmp_path, SCRIPT.format(start="main()"), "-c", tool) == "True\nTrue\n"
+@pytest.mark.warns
+def test_a_program_that_runs_a_script_keeps_its_main_module_and_is_told_what_calls_miss(tmp_path):
+    (tmp_path / "script.py").write_text(
+        "import tasksprint\nRATE = 1\ndef prepare(): global RATE; RATE = 2\n"
+        "with tasksprint.Executor(1, initializer=prepare) as ex: print(ex.submit(lambda: RATE).result())"
+    )
+    program = "import runpy, sys; runpy.run_module('script', run_name='__main__'); print(sys.modules[__name__].runpy)"
+    done = python(tmp_path, "-c", program)
+    assert done.stdout.startswith("1\n<module 'runpy'")
+    assert "calls do not see the global 'RATE' that the initializer prepare sets" in done.stderr
 
 
 def test_a_script_that_runs_other_code_as_main_stays_the_script(tmp_path):

@@ -10,6 +10,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caching import cache_key, legacy_cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.script_code import functions_run_by
@@ -32,6 +33,7 @@ from tasksprint.executor.pickling.pickles import (
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.worker.caller_code.script import CHANGES
 from tasksprint.worker.caller_code.script_classes import name_in
+from tasksprint.worker.pickling import by_value, bytecode
 
 
 @dataclass(slots=True)
@@ -75,6 +77,11 @@ class Requests:
         table = self._script.table([made], {}, initializes=True)
         self._snapshots.of_initializer = functions_run_by(initializer)
         self.contexts.initializer = travelling(made, self._owner), table
+        if names := _globals_set_in_vain(initializer):
+            warn_user(
+                f"calls do not see the global {min(names)!r} that {what} sets, because it is copied with its own "
+                "globals: define it at the top level of a module, or of a script that Python runs directly"
+            )
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:
         """Pickle a function. Raise PicklingError if that fails, or ValueError if it cannot have a cache key."""
@@ -185,3 +192,12 @@ def name_of(function: object) -> str:
     while isinstance(function, partial):
         function = function.func
     return getattr(function, "__qualname__", None) or type(function).__name__
+
+
+def _globals_set_in_vain(function: Any) -> frozenset[str]:
+    """Return the globals that a function assigns, if a worker has them neither in its script nor in a module."""
+    function = function.func if type(function) is partial else function
+    is_copied = type(function) is FunctionType and not by_value.is_sent_by_name(function)
+    if not is_copied or function.__globals__ is vars(sys.modules["__main__"]):
+        return frozenset()
+    return bytecode.globals_assigned(function.__code__)

@@ -1,23 +1,25 @@
 """Makes `__main__` lead to the script's globals when a tool runs the script in a namespace of its own.
 
-`python -m cProfile` does that before Python 3.14, and so does `runpy.run_module`. A child that `multiprocessing` has
-spawned has only a copy of the globals in its `__main__`. The script's functions would then each get a private copy of
-their globals, and miss what the initializer sets. Pickles name `__main__` in both directions, so it must be replaced.
+`python -m cProfile` does that before Python 3.14, and a child that `multiprocessing` has spawned has only a copy of the
+globals in its `__main__`. The script's functions would then each get a private copy of their globals, and miss what the
+initializer sets. Pickles name `__main__` in both directions, so it must be replaced.
 """
 
 from __future__ import annotations
 
 import sys
+from types import ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.imported_code import functions_in, functions_of
+from tasksprint.executor.caller_code.imported_code import functions_in
 from tasksprint.executor.caller_code.script_code import running_frames
-from tasksprint.worker.pickling.module_locations import SPAWNED, is_user_path
+from tasksprint.worker.pickling.module_locations import SPAWNED
 
 
 class _Script:
-    """Stands for a module, because `ModuleType` cannot adopt an existing dict."""
+    """Passes for a module, because a real one cannot adopt an existing dict."""
 
+    __class__: Any = ModuleType
     __spec__ = None
 
 
@@ -34,11 +36,8 @@ def _of_spawned(main: Any) -> dict[str, Any] | None:
 
 
 def _run_by(main: Any) -> dict[str, Any] | None:
-    """Return the globals of the script that a tool is running. A module with functions of the user's is no tool."""
+    """Return the globals of the script to which a tool has handed over its command line."""
     scopes = [each.f_globals for each in running_frames() if each.f_code.co_name == "<module>"]
     scopes = [each for each in reversed(scopes) if each.get("__name__") == "__main__"]
-    found = next((each for each in scopes if each is not scopes[0]), None)
-    if found is None or type(main) is _Script:
-        return found
-    is_users = any(is_user_path(each.__code__.co_filename, 0) for each in functions_of(main))
-    return found if scopes[0] is vars(main) and not is_users else None
+    named = (each for each in scopes if [each.get("__file__")] == sys.argv[:1])
+    return next(named, None) if scopes and scopes[0] is vars(main) else None
