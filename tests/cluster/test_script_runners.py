@@ -98,3 +98,15 @@ def test_a_property_test_causes_no_warning(tmp_path):
                 assert ex.submit(negate, number).result() == -number
     """
     assert "1 passed" in run(tmp_path, text, "-m", "pytest", "-W", "error::RuntimeWarning", "script.py")
+
+
+def test_with_gevent_one_executor_works_and_a_second_one_is_refused(tmp_path):
+    text = """
+        from gevent import monkey; monkey.patch_all()
+        import tasksprint
+        with tasksprint.Executor(1) as ex:
+            try: tasksprint.Executor(1)
+            except RuntimeError as error: print(error)
+            print(*ex.map(abs, [-1, -2]))
+    """
+    assert run(tmp_path, text, "script.py").endswith("can be open at a time\n1 2\n")

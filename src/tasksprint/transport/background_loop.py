@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import threading
 from concurrent.futures import Future
+from types import BuiltinFunctionType
 
 import uvloop
 
@@ -16,6 +18,11 @@ def new_background_loop() -> asyncio.AbstractEventLoop:
     created it. A blocked `write` then returns early, and an unbuffered `print` silently loses the rest of its text. The
     loop is therefore created in a thread that exits at once.
     """
+    # gevent makes threads share one real thread, which uvloop would block. The standard loop's selector yields.
+    if type(_thread.get_ident) is not BuiltinFunctionType:
+        if asyncio._get_running_loop():
+            raise RuntimeError("with gevent's monkey patching, only one Executor or Cluster can be open at a time")
+        return asyncio.new_event_loop()
     created: Future[asyncio.AbstractEventLoop] = Future()
 
     def create() -> None:
