@@ -68,6 +68,7 @@ TABLE = [
     ("worker.caller_code.object_graph", "tasksprint.worker.caller_code.object_graph", "Record"),
     ("worker.caller_code.records", "tasksprint.worker.caller_code.object_graph", "Intent Snapshot"),
     ("worker.pickling.borrowed", "tasksprint.worker.pickling.borrowed", "Descriptor lock"),
+    ("worker.pickling.by_value", "tasksprint.worker.pickling.by_value", "original_builtin"),
     ("worker.pickling.notices", "tasksprint.worker.pickling.notices", "received"),
     ("worker.pickling.unsendable", "tasksprint.worker.pickling.unsendable", "Unsendable"),
     ("executor.actors.handles", "tasksprint.executor.actors.handles", "Actor ActorPool Stream"),

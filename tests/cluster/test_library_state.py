@@ -172,6 +172,40 @@ def test_the_script_and_its_modules_may_use_an_added_builtin_even_during_an_impo
     assert (done.stdout, done.stderr) == ("ab c\n", "")
 
 
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "builtins.print = functools.partial(print, 'tag')",
+        "plain = print; builtins.print = lambda text: plain('tag', text)",
+        "builtins.print = (lambda plain: lambda text: plain('tag', text))(print)",
+    ],
+)
+def test_a_wrapper_of_a_builtin_calls_the_original(tmp_path, lines):
+    text = f"""
+        import builtins, functools, sqlite3
+        {lines}
+        import tasksprint
+        DATABASE = sqlite3.connect(":memory:")  # This makes the worker import the script too.
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                ex.submit(lambda: print(DATABASE.total_changes)).result()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("tag 0\n", "")
+
+
+def test_warnings_of_a_call_are_logged_if_the_script_captures_them(tmp_path):
+    text = """
+        import logging, sys, tasksprint, warnings
+        logging.basicConfig(stream=sys.stdout, format="%(name)s")
+        logging.captureWarnings(True)
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lambda: warnings.warn("late")).result()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("py.warnings\n", "")
+
+
 def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
     compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
 

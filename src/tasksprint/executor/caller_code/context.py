@@ -147,6 +147,8 @@ class Contexts:
         method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
         if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
             calls.append(("multiprocessing", "set_start_method", (method, True), {}))
+        if is_local and inherits and getattr(warnings.showwarning, "__module__", "") == "logging":
+            calls.append(("logging", "captureWarnings", (True,), {}))
         if is_local and (measured := coverage_measurement.settings()):
             calls.append((coverage_measurement.__name__, "start", (measured,), {}))
         changed = self._first_environment.items() ^ os.environ.items() if is_local else ()

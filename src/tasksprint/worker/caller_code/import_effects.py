@@ -36,7 +36,9 @@ class ImportEffects:
         # A library has a record for each global, and the earliest has seen none of the script's changes.
         for number in reversed(rewound):
             if number in known and id(values[number]) in changed:
-                self._put_back(number, known[number])
+                # An import may need a built-in that something which is not repeated has added.
+                added = vars(builtins) if values[number] is builtins else {}
+                self._put_back(number, added | known[number])
             elif callable(rewind := own.rewinders[number]):
                 rewind()
         try:
@@ -90,6 +92,4 @@ class ImportEffects:
 
     def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
         """Make the present state the one to which an import rewinds an object. A leaf has no `fields`."""
-        # An import may fail without a built-in that an earlier one has added, and that one is not repeated.
-        if (value := self._own.objects[number]) is not builtins:
-            self._own.rewinders[number] = trial_copies.restorer(value) if fields is None else fields
+        self._own.rewinders[number] = trial_copies.restorer(self._own.objects[number]) if fields is None else fields

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import functools
 import io
@@ -39,6 +40,7 @@ _GLOBAL_GENERATORS = {
     "MT19937": ("numpy.random.mtrand", "_rand._bit_generator"),
 }
 
+_original_builtins = vars(builtins).copy()
 _rebuilt: weakref.WeakSet[type] = weakref.WeakSet()  # Classes that this process has built from pickles.
 _empty: weakref.WeakSet[type] = weakref.WeakSet()  # Rebuilt classes whose attributes are not set yet.
 
@@ -59,6 +61,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return self.reduce_function(value)
         if kind is types.MethodType:
             return reduce_method(value)
+        if kind is types.BuiltinFunctionType and value.__self__ is builtins:
+            return reduce_builtin(value)
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
         if is_pipe(kind):  # Its pickle would have only the number of its descriptor.
@@ -182,6 +186,17 @@ def reduce_method(value: types.MethodType) -> Any:
     owner = next((each for each in classes if name in vars(each)), None)
     is_named = owner is not None and is_sent_by_name(owner) and getattr(holder, name) == value
     return (getattr, (holder, name)) if is_named else NotImplemented
+
+
+def reduce_builtin(value: Any) -> Any:
+    """Reduce a built-in whose name may lead to a wrapper, as after `builtins.print = partial(print, flush=True)`."""
+    _original_builtins[value.__name__] = value
+    is_replaced = vars(builtins).get(value.__name__, value) is not value
+    return (original_builtin, (value.__name__,)) if is_replaced else NotImplemented
+
+
+def original_builtin(name: str) -> Any:
+    return _original_builtins[name]
 
 
 def reduce_cached(value: Any) -> Any:
