@@ -1,5 +1,6 @@
 """A script gives the same answer, however it is started."""
 
+import os
 import textwrap
 
 import pytest
@@ -100,13 +101,17 @@ def test_a_property_test_causes_no_warning(tmp_path):
     assert "1 passed" in run(tmp_path, text, "-m", "pytest", "-W", "error::RuntimeWarning", "script.py")
 
 
+@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="this Python lacks os.pidfd_open")
 def test_with_gevent_one_executor_works_and_a_second_one_is_refused(tmp_path):
     text = """
         from gevent import monkey; monkey.patch_all()
-        import tasksprint
-        with tasksprint.Executor(1) as ex:
+        import os, tasksprint
+        def refusal():
             try: tasksprint.Executor(1)
-            except RuntimeError as error: print(error)
-            print(*ex.map(abs, [-1, -2]))
+            except RuntimeError as error: return str(error).split()[-1]
+        with tasksprint.Executor(1) as ex:
+            print(refusal(), *ex.map(abs, [-1, -2]))
+        del os.pidfd_open
+        print(refusal())
     """
-    assert run(tmp_path, text, "script.py").endswith("can be open at a time\n1 2\n")
+    assert run(tmp_path, text, "script.py") == "time 1 2\nos.pidfd_open\n"

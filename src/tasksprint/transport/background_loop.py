@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import os
 import threading
 from concurrent.futures import Future
 from types import BuiltinFunctionType
@@ -20,6 +21,8 @@ def new_background_loop() -> asyncio.AbstractEventLoop:
     """
     # gevent makes threads share one real thread, which uvloop would block. The standard loop's selector yields.
     if type(_thread.get_ident) is not BuiltinFunctionType:
+        if not hasattr(os, "pidfd_open"):  # Waiting for a child process would block it too.
+            raise RuntimeError("gevent's monkey patching is supported only if Python has os.pidfd_open")
         if asyncio._get_running_loop():
             raise RuntimeError("with gevent's monkey patching, only one Executor or Cluster can be open at a time")
         return asyncio.new_event_loop()
