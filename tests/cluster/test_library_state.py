@@ -206,6 +206,22 @@ def test_warnings_of_a_call_are_logged_if_the_script_captures_them(tmp_path):
     assert (done.stdout, done.stderr) == ("py.warnings\n", "")
 
 
+@pytest.mark.parametrize(
+    ("module", "line"),
+    [
+        ("ID = os.getpid(); builtins.tag = functools.partial(int, ID)\ndef look(): return tag() == ID", ""),
+        ("LIMIT = csv.field_size_limit()\ndef look(): return LIMIT > 9", "csv.field_size_limit(9)"),
+    ],
+)
+def test_what_a_modules_import_has_computed_is_not_upset_by_the_scripts_state(tmp_path, module, line):
+    (tmp_path / "lab.py").write_text(f"import builtins, csv, functools, os\n{module}")
+    text = (
+        f"import csv, lab, tasksprint\n{line}\nwith tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
+    )
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
 def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
     compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
 

@@ -150,8 +150,8 @@ class Worker:
     def load(self, blob: Blob, *, is_plain: bool = False) -> Any:
         """Return the value of a pickle that the caller has sent. A plain one refers to none of the script's modules."""
         with self._loading(catches_up=not is_plain):
-            if not is_plain:  # An import in the pickle may need the script's built-ins.
-                self._imported.catch_up()
+            if not is_plain:
+                self._imported.compare_builtins()
             if isinstance(blob, int):
                 return given.result(blob)
             if blob.startswith(blobs.LOCATION):

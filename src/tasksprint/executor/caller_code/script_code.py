@@ -60,9 +60,8 @@ class ScriptCode:
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
         self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
-        for name in _added_builtins() if version else ():
-            if name in self.in_functions or any(name in each.co_names for each in self._module_codes):
-                self.uses.places[Place("builtins", "", name, is_internal=True)] = None
+        for name in filter(self._needs_builtin, _added_builtins() if version else ()):
+            self.uses.places[Place("builtins", "", name, is_internal=True)] = None
         # The running code, and the functions that it calls, with their globals. Arguments must not be kept alive.
         self.called = [(each.code, each.scope) for each in called]
         self.reached = {each.code for each in called}
@@ -71,6 +70,13 @@ class ScriptCode:
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
         # A function that is not running may be an initializer or a call.
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
+
+    def _needs_builtin(self, name: str) -> bool:
+        """Return whether a call may use an added built-in, and no module sets it by its name in a worker too."""
+        codes = [each for each in self._module_codes if name in each.co_names or name in each.co_consts]
+        assigned = (it.path[1:] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
+        is_used = name in self.in_functions or any(name in each.co_names for each in codes)
+        return is_used and not any(path and effects.name_of(path[-1]) == name for path in assigned)
 
     def is_assigned_by_user(self, name: str) -> bool:
         """Return whether the script or one of the user's modules assigns a variable or attribute with this name."""

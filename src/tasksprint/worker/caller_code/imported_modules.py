@@ -108,6 +108,12 @@ class ImportedModules:
         with self._working():
             return self._state.value(number)
 
+    def compare_builtins(self) -> None:
+        """Set the script's built-ins before the first `catch_up`, because an import may need them."""
+        if not self._module_count and "builtins" in self._records.roots:
+            with self._working():
+                self._state.compare("builtins")
+
     def catch_up(self, just_imported: str = "") -> None:
         """Do the work for all modules that have been imported since the last time."""
         if len(sys.modules) == self._module_count or self._user_imports:

@@ -254,12 +254,16 @@ class OwnValues:
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
+
         is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         # A large integer may be a `hash`. If this process has the seed 0, only an import with another seed changes it.
         imports = (it for seed in range(1 + is_large) if graph.REFUSED not in (it := self._imported(None, seed)))
-        return any(_field(each, field.route, field.step) not in (None, present) for each in imports)
+        # This process may have imported the module with a setting that the script changed only afterwards.
+        steady = None, present, fingerprint(field.other) if self.records.hints.settings else None
+        return any(_field(each, field.route, field.step) not in steady for each in imports)
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
