@@ -213,7 +213,7 @@ def test_warnings_of_a_call_are_logged_if_the_script_captures_them(tmp_path):
         ("LIMIT = csv.field_size_limit()\ndef look(): return LIMIT > 9", "csv.field_size_limit(9)"),
     ],
 )
-def test_what_a_modules_import_has_computed_is_not_upset_by_the_scripts_state(tmp_path, module, line):
+def test_the_scripts_state_does_not_alter_what_a_modules_import_has_computed(tmp_path, module, line):
     (tmp_path / "lab.py").write_text(f"import builtins, csv, functools, os\n{module}")
     text = (
         f"import csv, lab, tasksprint\n{line}\nwith tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"

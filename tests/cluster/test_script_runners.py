@@ -29,9 +29,9 @@ SCRIPT = """
 IN_CHILD = "child = multiprocessing.get_context({!r}).Process(target=main); child.start(); child.join()"
 
 
-def run(tmp_path, text, *arguments, **variables):
+def run(tmp_path, text, *arguments):
     (tmp_path / "script.py").write_text(textwrap.dedent(text))
-    done = python(tmp_path, *arguments, **variables)
+    done = python(tmp_path, *arguments)
     assert done.stderr == ""
     return done.stdout
 

@@ -77,10 +77,10 @@ class Requests:
         table = self._script.table([made], {}, initializes=True)
         self._snapshots.of_initializer = functions_run_by(initializer)
         self.contexts.initializer = travelling(made, self._owner), table
-        if names := _globals_set_in_vain(initializer):
+        if names := _private_globals_assigned(initializer):
             warn_user(
-                f"calls do not see the global {min(names)!r} that {what} sets, because it is copied with its own "
-                "globals: define it at the top level of a module, or of a script that Python runs directly"
+                f"calls do not see the global {min(names)!r} that {what} sets, because that function gets a private "
+                "copy of its globals: define it at the top level of a module, or of a script that Python runs directly"
             )
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:
@@ -194,8 +194,8 @@ def name_of(function: object) -> str:
     return getattr(function, "__qualname__", None) or type(function).__name__
 
 
-def _globals_set_in_vain(function: Any) -> frozenset[str]:
-    """Return the globals that a function assigns, if a worker has them neither in its script nor in a module."""
+def _private_globals_assigned(function: Any) -> frozenset[str]:
+    """Return the globals that a function assigns, if its pickle gives it a private copy of them."""
     function = function.func if type(function) is partial else function
     is_copied = type(function) is FunctionType and not by_value.is_sent_by_name(function)
     if not is_copied or function.__globals__ is vars(sys.modules["__main__"]):

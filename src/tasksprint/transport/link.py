@@ -556,7 +556,7 @@ def _is_connected_to_itself(transport: asyncio.Transport) -> bool:
     itself. Such a connection would also stop the real server from listening on the port.
     """
     here, there = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
-    return isinstance(here, tuple) and here == there
+    return isinstance(here, tuple) and here == there  # A Unix socket's names may mix bytes and text, which -bb refuses.
 
 
 def _disconnect_reason(error: Exception | None) -> str:

@@ -67,7 +67,8 @@ class Calls(Node):
     """The node program of an Executor. Each task runs one call, or a *range*: a batch of short calls from a `map`."""
 
     def __init__(self) -> None:
-        given.is_node, given.work = True, self._sprint
+        given.is_node = True
+        given.work = self._sprint  # An actor's imports and initializer may use an Executor before its first step.
         self._process = os.getpid()
         self._worker = Worker(self._sprint)
         self._is_legacy = False  # Legacy: true if the current call is in the format of release 0.2.

@@ -72,7 +72,7 @@ class ScriptCode:
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
 
     def _needs_builtin(self, name: str) -> bool:
-        """Return whether a call may use an added built-in, and no module sets it by its name in a worker too."""
+        """Return whether to send an added built-in. One that a module assigns comes from the worker's own import."""
         codes = [each for each in self._module_codes if name in each.co_names or name in each.co_consts]
         assigned = (it.path[1:] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
         is_used = name in self.in_functions or any(name in each.co_names for each in codes)
@@ -214,6 +214,7 @@ def _added_builtins() -> list[str]:
     namespace = vars(builtins).copy()
     # The interpreter adds `open` last, and the module `site` adds `help` last.
     added = takewhile(lambda name: name not in ("open", "help"), reversed(namespace))
+    # `get_ipython` is a method of the notebook's shell, whose pickle would include all of the notebook's variables.
     return [name for name in added if callable(namespace[name]) and name != "get_ipython"]
 
 

@@ -16,7 +16,7 @@ from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS
 from tasksprint.worker.pickling.layout import global_at, own_dict
 
-_ONLY_READING = [("len",), ("print",), ("range",)]
+_ONLY_READING = [("len",), ("print",), ("range",)]  # These are literals because a script may replace `print`.
 
 
 def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]) -> Uses:

@@ -36,7 +36,7 @@ class ImportEffects:
         # A library has a record for each global, and the earliest has seen none of the script's changes.
         for number in reversed(rewound):
             if number in known and id(values[number]) in changed:
-                # An import may need a built-in that something which is not repeated has added.
+                # Keep the added built-ins. The import may need them, and the code that added them does not run here.
                 added = vars(builtins) if values[number] is builtins else {}
                 self._put_back(number, added | known[number])
             elif callable(rewind := own.rewinders[number]):

@@ -355,9 +355,7 @@ class ModuleState:
                 raise
             # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
             is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
-            users = self._own_values.users  # No call needs a decorated function that only a test runner calls.
-            is_unused = type(own) is FunctionType and len(route := users.route_of(number)) == 2
-            is_kept = is_made or (is_unused and not users.may_have_run(route)) or self._is_memo(number)
+            is_kept = is_made or self._is_unused_function(number) or self._is_memo(number)
             if not (is_kept or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
@@ -580,6 +578,13 @@ class ModuleState:
         if self._records.hints.changed_results.get(number):  # The script has configured one of its items.
             return False
         return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
+
+    def _is_unused_function(self, number: int) -> bool:
+        """Return whether an object is a module's function that none of the user's code names, such as a test."""
+        if type(self._objects[number]) is not FunctionType:
+            return False
+        users = self._own_values.users
+        return len(route := users.route_of(number)) == 2 and not users.may_have_run(route)
 
     def _is_sendable(self, number: int) -> bool:
         self._find(number)

@@ -25,6 +25,7 @@ from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, Source
 from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, unpickling, unsendable
+from tasksprint.worker.pickling.module_locations import SPAWNED
 from tasksprint.worker.pickling.shared_memory import WATCHED, WatchedCopies
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -275,7 +276,7 @@ def install(script: Script) -> None:
     global _current
     _current, unsendable.find_original = script, script.original
     _replaced.append(sys.modules["__main__"])
-    sys.modules["__main__"] = sys.modules["__mp_main__"] = script.module
+    sys.modules["__main__"] = sys.modules[SPAWNED] = script.module
 
 
 def _script() -> Script:

@@ -22,6 +22,7 @@ from weakref import WeakSet
 
 from tasksprint.worker.pickling import layout, notices, transient, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.worker.pickling.module_locations import SPAWNED
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The entry of a table that holds the script. Its dot keeps it out of cache keys, and out of a worker of release 0.4.
@@ -99,7 +100,7 @@ def run(source: Source, namespace: dict[str, Any], kept: Mapping[str, type]) -> 
     """
     before, imported = dict(namespace), dict[str, Any]()
     attributes = [(top, name, value) for top, kind in kept.items() for name, value in vars(kind).items()]
-    namespace["__name__"] = "__mp_main__"
+    namespace["__name__"] = SPAWNED
     try:
         exec(marshal.loads(source.code), namespace, _Namespace(namespace, kept, source.class_data))
         imported |= namespace
@@ -111,10 +112,10 @@ def run(source: Source, namespace: dict[str, Any], kept: Mapping[str, type]) -> 
                 # A reference to a replaced class, or to its instance, would keep it in `__subclasses__()`.
                 kinds = (it if issubclass(type(it), type) else type(it) for *_, it in layout.walk(new))
                 has_placeholder = any(type(part) is Unsendable for *_, part in layout.walk(value))
-                if has_placeholder or all(each.__module__ != "__mp_main__" for each in kinds):
+                if has_placeholder or all(each.__module__ != SPAWNED for each in kinds):
                     imported[f"{top}.{name}"] = new
     for value in imported.values():
-        if issubclass(type(value), type | FunctionType) and value.__module__ == "__mp_main__":
+        if issubclass(type(value), type | FunctionType) and value.__module__ == SPAWNED:
             value.__module__ = "__main__"
     return imported
 

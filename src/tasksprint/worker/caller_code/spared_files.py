@@ -21,11 +21,11 @@ from typing import Any
 
 from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import notices
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.module_locations import SPAWNED, is_library
 
 _FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil", __name__)
 _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
-_SCRIPT, _REMEDY = "__mp_main__", 'do that under `if __name__ == "__main__":`'
+_REMEDY = 'do that under `if __name__ == "__main__":`'
 
 
 class SparedFiles:
@@ -129,7 +129,7 @@ class SparedFiles:
 
 
 def _line() -> int:
-    return next((at for frame, at in walk_stack(sys._getframe()) if frame.f_globals.get("__name__") == _SCRIPT), 0)
+    return next((at for frame, at in walk_stack(sys._getframe()) if frame.f_globals.get("__name__") == SPAWNED), 0)
 
 
 def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
@@ -141,7 +141,7 @@ def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
 def _is_for_user() -> bool:
     modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(sys._getframe()))
     caller = next(name for name in modules if name not in _FILE_MODULES)
-    return caller == _SCRIPT or not is_library(caller)
+    return caller == SPAWNED or not is_library(caller)
 
 
 def _open_temporary(path: str, flags: int) -> int:

@@ -40,7 +40,7 @@ _GLOBAL_GENERATORS = {
     "MT19937": ("numpy.random.mtrand", "_rand._bit_generator"),
 }
 
-_original_builtins = vars(builtins).copy()
+_original_builtins = vars(builtins).copy()  # A worker makes this copy before the script's changes arrive.
 _rebuilt: weakref.WeakSet[type] = weakref.WeakSet()  # Classes that this process has built from pickles.
 _empty: weakref.WeakSet[type] = weakref.WeakSet()  # Rebuilt classes whose attributes are not set yet.
 
@@ -140,7 +140,7 @@ def is_pipe(kind: type) -> bool:
 
 
 def _is_of_script(value: Any) -> bool:
-    """cloudpickle does not recognize the script in a child that `multiprocessing` has spawned."""
+    """Return whether the script defines a value. In a spawned child, cloudpickle would take that to be importable."""
     return getattr(value, "__module__", None) in SCRIPT_NAMES
 
 
@@ -190,7 +190,7 @@ def reduce_method(value: types.MethodType) -> Any:
 
 def reduce_builtin(value: Any) -> Any:
     """Reduce a built-in whose name may lead to a wrapper, as after `builtins.print = partial(print, flush=True)`."""
-    _original_builtins[value.__name__] = value
+    _original_builtins[value.__name__] = value  # The wrapper may have been installed before this module's import.
     is_replaced = vars(builtins).get(value.__name__, value) is not value
     return (original_builtin, (value.__name__,)) if is_replaced else NotImplemented
 

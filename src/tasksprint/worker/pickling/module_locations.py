@@ -11,7 +11,7 @@ from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import Any, NamedTuple
 
-SPAWNED = "__mp_main__"  # The script's name in a child that `multiprocessing` has spawned.
+SPAWNED = "__mp_main__"  # The script's name in a spawned child of `multiprocessing`, and while a worker imports it.
 SCRIPT_NAMES = ("__main__", SPAWNED)
 _NEVER_USER_MODULES = frozenset([*SCRIPT_NAMES, "tasksprint", *sys.builtin_module_names])
 NOT_LIBRARIES = frozenset([*SCRIPT_NAMES, "tasksprint", "IPython", "ipykernel"])
