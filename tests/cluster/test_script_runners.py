@@ -63,6 +63,26 @@ def test_a_child_of_multiprocessing_may_use_an_executor(tmp_path, method):
     assert run(tmp_path, SCRIPT.format(start=IN_CHILD.format(method)), "script.py") == "True\n"
 
 
+@pytest.mark.parametrize(
+    "start", [IN_CHILD.format("spawn"), "atexit.register(main)", "threading.Thread(target=main_later).start()"]
+)
+def test_the_top_level_counts_after_it_has_ended(tmp_path, start):
+    text = f"""
+        import atexit, multiprocessing, sqlite3, string, threading
+        from tasksprint import Pool
+        string.digits, DATABASE = "changed", sqlite3.connect(":memory:")
+        def look(): return string.digits, DATABASE.in_transaction
+        def main():
+            with Pool(1) as pool: print(*pool.apply(look))
+        def main_later():
+            threading.main_thread().join()
+            main()
+        if __name__ == "__main__":
+            {start}
+    """
+    assert run(tmp_path, text, "script.py") == "changed False\n"
+
+
 def test_workers_get_the_interpreters_options_but_their_programs_do_not(tmp_path):
     text = """
         import os, subprocess, sys, tasksprint

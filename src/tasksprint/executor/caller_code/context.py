@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, Protocol
 
 from tasksprint import limits
 from tasksprint.executor.caller_code import archives
+from tasksprint.executor.caller_code.script_code import file_of
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.script_imports import ScriptImports
 from tasksprint.executor.pickling import pickles
@@ -132,8 +133,9 @@ class Contexts:
 
     def _first_setup(self) -> Setup:
         """Capture the script's state at its first call, as a process pool would when it starts its workers."""
-        main, preparation, inherits = vars(sys.modules["__main__"]), self._preparation, self.imports.sends_settings
-        attributes = {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)}
+        main, preparation, inherits = sys.modules["__main__"], self._preparation, self.imports.sends_settings
+        attributes = {"__file__": file_of(main), "__package__": vars(main).get("__package__")}
+        attributes = {name: each for name, each in attributes.items() if isinstance(each, str)}
         calls, is_local = [*settings.changed().values()] if inherits else [], self._owner.is_local
         if preparation.seeds_torch:
             calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
@@ -157,7 +159,7 @@ class Contexts:
             environment={name: os.getenv(name) for name, _ in changed} | preparation.environment,
             requirements=preparation.requirements,
             initializer=self.initializer and (self.initializer[0].blob, self.initializer[1].blob),
-            main={**attributes, "__spec__": getattr(main.get("__spec__"), "name", None)},
+            main={**attributes, "__spec__": getattr(vars(main).get("__spec__"), "name", None)},
             argv=list(sys.argv),
             calls_per_process=preparation.calls_per_process,
             warning_filters=describe_filters() if inherits else None,

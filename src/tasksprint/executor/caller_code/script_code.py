@@ -19,7 +19,7 @@ from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores
-from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
+from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of, imported_code, read_source
 from tasksprint.executor.caller_code.library_objects import Place
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -28,7 +28,7 @@ from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, cal
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import CONTAINER_ITEMS, Route, global_at, length, objects_in
-from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
@@ -66,7 +66,7 @@ class ScriptCode:
         self.called = [(each.code, each.scope) for each in called]
         self.reached = {each.code for each in called}
         for code, (namespace, _) in self.own_codes.items():
-            if code.co_name == "<module>" and namespace.get("__name__") == "__main__":
+            if code.co_name == "<module>" and namespace.get("__name__") in SCRIPT_NAMES:
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
         # A function that is not running may be an initializer or a call.
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
@@ -244,6 +244,16 @@ def running_frames() -> Iterator[FrameType]:
             frames.insert(0, frame.f_back)
 
 
+def file_of(main: ModuleType) -> str | None:
+    """Return the script's path. Python deletes `__file__` when the top level ends, although threads may go on."""
+    return vars(main).get("__file__") or getattr(vars(main).get("__loader__"), "path", None)
+
+
+@lru_cache(1)
+def code_of_file(main: ModuleType, file: str) -> CodeType:
+    return imported_code(main, file, read_source(file), None)
+
+
 def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
     """Return the script's code objects, each with its globals and whether it has been started."""
     main = sys.modules["__main__"]
@@ -252,6 +262,9 @@ def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
         name = frame.f_globals.get("__name__")
         if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):
             started[frame.f_code] = frame.f_globals
+    # The top level has ended in a spawned child, in a thread that outlives it, and at the prompt of `python -i`.
+    if (file := file_of(main)) and (file, "<module>") not in ((it.co_filename, it.co_name) for it in started):
+        started[code_of_file(main, file)] = vars(main)
     outer = started | {each.__code__: vars(main) for each in functions_of(main)}
     # A tool of the standard library, such as `python -m doctest`, changes libraries only for its own needs.
     if (spec := vars(main).get("__spec__")) and spec.name in sys.stdlib_module_names:

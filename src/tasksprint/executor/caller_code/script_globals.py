@@ -35,7 +35,7 @@ from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
@@ -377,7 +377,7 @@ class ScriptGlobals:
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
         # So may a wrapper of the script's function, such as `toolz.curry`, whose pickle lacks that function.
-        is_wrapper = not is_named and str(layout.own_dict(value).get("__module__")) == "__main__"
+        is_wrapper = not is_named and str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))

@@ -12,8 +12,8 @@ from itertools import takewhile
 from types import CodeType, FrameType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code.imported_code import code_on_disk, imported_code, read_source
-from tasksprint.executor.caller_code.script_code import module_of, running_frames
+from tasksprint.executor.caller_code.imported_code import code_on_disk
+from tasksprint.executor.caller_code.script_code import code_of_file, file_of, module_of, running_frames
 from tasksprint.limits import MIB
 from tasksprint.worker.caller_code.script_import import CONTAINERS, follow, is_set
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
@@ -105,9 +105,9 @@ def _top_level(main: ModuleType) -> FrameType | None:
 
 @lru_cache(1)
 def _read(main: ModuleType) -> GuardedScript | None:
-    if not (file := vars(main).get("__file__")) or "get_ipython" in vars(main):
+    if not (file := file_of(main)) or "get_ipython" in vars(main):
         return None
-    code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
+    code = frame.f_code if (frame := _top_level(main)) else code_of_file(main, file)
     guarded, later, modules = effects.guarded_lines(code), defaultdict(list), set()
     for inner in bytecode.nested(code) if guarded else ():
         local = effects.local_variables(inner)

@@ -297,7 +297,7 @@ class FunctionCopyingPickler(Pickler):
     """Pickles the script's functions with copies of their globals, so that they use no global of a worker."""
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, FunctionType | by_value.CachedFunction) and value.__module__ == "__main__":
+        if isinstance(value, FunctionType | by_value.CachedFunction) and by_value.is_of_script(value):
             main, self._main = self._main, None
             try:
                 return super().reducer_override(value)

@@ -87,7 +87,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reduce_class(self, value: type) -> Any:
         reduced = super().reducer_override(value)
         # The class may be importable or built in.
-        if (reduced is NotImplemented or len(reduced) == 2) and not _is_of_script(value):
+        if (reduced is NotImplemented or len(reduced) == 2) and not is_of_script(value):
             return reduced
         if made := reduce_c_type(value):
             return made
@@ -98,7 +98,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if value.__code__ is _DISPATCHER_CODE and not is_importable(value):
             registry = dict(vars(value)["registry"])
             return functools.singledispatch, (vars(value)["__wrapped__"],), registry, None, None, register_all
-        return self._dynamic_function_reduce(value) if _is_of_script(value) else super().reducer_override(value)
+        return self._dynamic_function_reduce(value) if is_of_script(value) else super().reducer_override(value)
 
 
 def dumps(value: Any, pickler: Callable[..., Pickler] = Pickler) -> tuple[bytes, blobs.Buffers]:
@@ -139,19 +139,19 @@ def is_pipe(kind: type) -> bool:
     return kind.__name__ == "Connection" and kind.__module__ == "multiprocessing.connection"
 
 
-def _is_of_script(value: Any) -> bool:
+def is_of_script(value: Any) -> bool:
     """Return whether the script defines a value. In a spawned child, cloudpickle would take that to be importable."""
     return getattr(value, "__module__", None) in SCRIPT_NAMES
 
 
 def is_importable(value: Any) -> bool:
     """Return whether the value can be imported by its name from a module other than the script."""
-    return internals._lookup_module_and_qualname(value) is not None and not _is_of_script(value)
+    return internals._lookup_module_and_qualname(value) is not None and not is_of_script(value)
 
 
 def is_sent_by_name(value: Any) -> bool:
     """Return whether a class, function or module is importable, and not registered to be pickled by value."""
-    return bool(internals._should_pickle_by_reference(value)) and not _is_of_script(value)
+    return bool(internals._should_pickle_by_reference(value)) and not is_of_script(value)
 
 
 class UnpicklableType(pickle.PicklingError, TypeError):
@@ -180,7 +180,7 @@ def reduce_method(value: types.MethodType) -> Any:
     along with its module's globals.
     """
     function, holder, name = value.__func__, value.__self__, getattr(value, "__name__", "")
-    if is_importable(function) or _is_of_script(function):
+    if is_importable(function) or is_of_script(function):
         return NotImplemented
     classes = (*(holder.__mro__ if isinstance(holder, type) else ()), *type(holder).__mro__)
     owner = next((each for each in classes if name in vars(each)), None)
