@@ -222,6 +222,32 @@ def test_the_scripts_state_does_not_alter_what_a_modules_import_has_computed(tmp
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
+@pytest.mark.parametrize(
+    ("query", "before", "after"),
+    [
+        ("logging.getLogger().level", "", "logging.basicConfig(level=15)"),
+        ("locale.setlocale(locale.LC_NUMERIC)", "", "locale.setlocale(locale.LC_NUMERIC, 'C.UTF-8')"),
+        ("str(decimal.Decimal(1) / 3)", "decimal.getcontext().prec = 40", "decimal.getcontext().prec = 50"),
+        ("csv.list_dialects()[-1]", "csv.register_dialect('first')", "csv.register_dialect('second')"),
+    ],
+)
+def test_a_modules_constant_does_not_follow_a_setting_that_the_script_changes_later(tmp_path, query, before, after):
+    imports = "import csv, decimal, locale, logging"
+    (tmp_path / "lab.py").write_text(f"{imports}\nVALUE = {query}\ndef look(): return VALUE")
+    text = f"""
+        {imports}, tasksprint
+        {before}
+        import lab
+        {after}
+        with tasksprint.Cluster.local(clients=1, slots=1) as cluster:
+            for workers in (1, cluster):
+                with tasksprint.Executor(workers) as ex:
+                    print(ex.submit(lab.look).result() == lab.look() != {query})
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\nTrue\n", "")
+
+
 def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
     compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
 

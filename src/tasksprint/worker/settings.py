@@ -14,6 +14,10 @@ from contextlib import ExitStack, chdir, contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from tasksprint.limits import MIB
+
+PICKLE_BYTES = MIB  # The limit for the settings of one library.
+
 
 class _Settings(NamedTuple):
     read: Callable[[Any], dict[Any, Any]]  # It takes the module, and returns the value of each setting.

@@ -23,7 +23,6 @@ from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
-SETTINGS_BYTES = MIB
 STANDALONE_PACKAGE_BYTES = 4 * MIB  # The size limit for a package that is embedded in a MapReduce job's file.
 
 
@@ -108,9 +107,9 @@ def standalone_source(modules: set[str]) -> str:
 def _pickled_settings(library: str) -> bytes:
     """Return a pickle of the settings that can be pickled, and warn about the others."""
     values = settings.read_library(library)
-    if data := small_pickle(values, SETTINGS_BYTES):
+    if data := small_pickle(values, settings.PICKLE_BYTES):
         return data
-    for key in [key for key, each in values.items() if not small_pickle(each, SETTINGS_BYTES)]:
+    for key in [key for key, each in values.items() if not small_pickle(each, settings.PICKLE_BYTES)]:
         warn_user(f"the setting {key!r} of {library} cannot be pickled, so it does not reach the workers")
         del values[key]
-    return small_pickle(values, SETTINGS_BYTES)
+    return small_pickle(values, settings.PICKLE_BYTES)

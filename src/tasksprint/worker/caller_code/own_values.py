@@ -261,10 +261,8 @@ class OwnValues:
             return False
         # A large integer may be a `hash`. If this process has the seed 0, only an import with another seed changes it.
         imports = (it for seed in range(1 + is_large) if graph.REFUSED not in (it := self._imported(None, seed)))
-        steady = [None, present]
-        # The script may have changed a setting after its own import, and this process has applied it before its own.
-        if self.records.hints.settings:
-            steady.append(fingerprint(field.other))
+        # This process may have imported the module under a state that the script has set later, such as a log level.
+        steady = None, present, fingerprint(field.other)
         return any(_field(each, field.route, field.step) not in steady for each in imports)
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
