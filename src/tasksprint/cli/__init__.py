@@ -14,6 +14,8 @@ import os
 import sys
 from typing import Any
 
+from tasksprint.basics.standard_streams import reserve_descriptors
+
 _DAEMONS = {
     "coordinator": ("uvloop", "tasksprint.cli.daemons.coordinator", "tasksprint.coordinator.shell.server"),
     "client": ("uvloop", "tasksprint.cli.daemons.daemons", "tasksprint.client.agent"),
@@ -47,10 +49,9 @@ def _preload(modules: tuple[str, ...]) -> None:
 
 
 def _open_standard_streams() -> None:
-    """Open /dev/null for each closed standard stream, so that no later file or socket gets its file descriptor."""
+    reserve_descriptors()
     for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         if getattr(sys, name) is None:
-            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
             setattr(sys, name, open(number, mode))
 
 

@@ -10,9 +10,10 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.home import home
 from tasksprint.cli.commands import Failure
 from tasksprint.limits import ALIVE_MS, CLIENT_TIMEOUT_MAX_MS, CLIENT_TIMEOUT_MIN_MS, CLIENT_TIMEOUT_MS
-from tasksprint.submitter.login import default_cluster_name, default_secret_file, home, read_login
+from tasksprint.submitter.login import default_cluster_name, default_secret_file, read_login
 
 HOME = home()
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]

@@ -13,8 +13,9 @@ from typing import Literal, Protocol, cast
 import msgspec
 from msgspec import Struct
 
+from tasksprint.basics.home import home
 from tasksprint.deploy.errors import DeployError
-from tasksprint.submitter.login import delete_login, home, stored_secret_digest, write_private
+from tasksprint.submitter.login import delete_login, stored_secret_digest, write_private
 
 COORDINATORS = 3  # Three coordinators tolerate one failure.
 

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from tasksprint.basics.home import home
 from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import Report
@@ -35,7 +36,7 @@ from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import ID_CHARS
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
-from tasksprint.submitter.login import delete_login, home, secret_digest, write_private
+from tasksprint.submitter.login import delete_login, secret_digest, write_private
 
 if TYPE_CHECKING:
     from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon

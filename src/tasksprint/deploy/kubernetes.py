@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from tasksprint.basics.home import home
 from tasksprint.deploy.deployment import COORDINATORS, Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.limits import COORDINATOR_PORT
-from tasksprint.submitter.login import home
 
 GRACE_S = 60  # How long a pod may take to shut down before it is killed.
 STARTUP_S = 1_800  # How long a daemon may take to read its data directory.

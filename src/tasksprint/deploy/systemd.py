@@ -12,8 +12,8 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from tasksprint.basics.home import home
 from tasksprint.deploy.errors import DeployError
-from tasksprint.submitter.login import home
 
 MEMBER_OF = "TASKSPRINT_MEMBER_OF"  # The environment variable in a coordinator's unit that names its cluster.
 # The variables that are copied into the unit, because a service does not get the environment of a login. They decide

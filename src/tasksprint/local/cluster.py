@@ -24,11 +24,12 @@ from msgspec import Struct
 
 from tasksprint.basics import exit_codes
 from tasksprint.basics.atomic_files import replacing
+from tasksprint.basics.home import home
 from tasksprint.basics.names import login_name
 from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
-from tasksprint.programs import forks
+from tasksprint.programs import forks, private
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.storage.disk import holder
@@ -236,6 +237,9 @@ class LocalCluster:
             if not (self.supervisor.has_removed_folders or self.keep):
                 for folder in {self.folder, self.journals}:
                     shutil.rmtree(folder, ignore_errors=True)
+            if not self.keep:
+                paths = (each / name for each in {self.folder, self.journals} for name in ("secret", *self.members))
+                private.forget(home() / private.REGISTRY, paths)
 
 
 # --- The files that define a cluster in its directory ---
@@ -271,7 +275,10 @@ def load_settings(folder: Path, replicas: int, free_ports: Callable[[int], list[
     # reports the conflict.
     is_running = any(map(holder, folder.glob("coordinator-*/lock")))
     if not is_running and (settings.inode != inode or not all(map(_is_free, settings.coordinators))):
-        settings.coordinators, settings.inode = [f"127.0.0.1:{port}" for port in free_ports(replicas)], inode
+        try:
+            settings.coordinators, settings.inode = [f"127.0.0.1:{port}" for port in free_ports(replicas)], inode
+        except OSError as error:
+            raise LocalError(f"cannot use a port on 127.0.0.1, which a local cluster needs: {error.strerror}") from None
         with replacing(path) as new:
             new.write_bytes(msgspec.json.encode(settings) + b"\n")
     return settings, secret.read_bytes().strip()

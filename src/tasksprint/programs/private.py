@@ -14,10 +14,11 @@ from collections.abc import Iterable
 from fnmatch import fnmatch
 from pathlib import Path
 
+REGISTRY = "private"  # Its name in TASKSPRINT_HOME.
 # Everything that TaskSprint creates in TASKSPRINT_HOME.
 HOME_ENTRIES = (
     "by-host", "client", "clusters", "coordinator", "coordinator-[0-9]*", "hosts", "kubernetes", "*link-key.pem*",
-    "login.json*", "private", "requirements", "running", "secret", "secrets",
+    "login.json*", REGISTRY, "requirements", "running", "secret", "secrets",
 )  # fmt: skip
 
 
@@ -42,9 +43,20 @@ def remember(places: Path, private: Iterable[Path]) -> None:
     """
     with contextlib.suppress(OSError):
         places.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for path in map(os.path.abspath, private):
+        for path in private:
             with contextlib.suppress(FileExistsError):
-                (places / hashlib.sha256(path.encode()).hexdigest()[:16]).symlink_to(path)
+                _link(places, path).symlink_to(os.path.abspath(path))
+
+
+def forget(places: Path, private: Iterable[Path]) -> None:
+    """Remove deleted paths from the registry. Only a daemon with a sandbox calls `remembered`, which would do that."""
+    for path in private:
+        with contextlib.suppress(OSError):
+            _link(places, path).unlink()
+
+
+def _link(places: Path, path: Path) -> Path:
+    return places / hashlib.sha256(os.fsencode(os.path.abspath(path))).hexdigest()[:16]
 
 
 def remembered(places: Path) -> list[Path]:

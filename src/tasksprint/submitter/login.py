@@ -13,6 +13,8 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
+from tasksprint.basics.home import home
+
 LOGIN = "login"  # A user can give this word instead of addresses, to select the coordinators in the login file.
 
 
@@ -23,10 +25,6 @@ class Login(Struct):
     coordinators: list[str]
     secret_file: str
     version: Literal[1] = 1
-
-
-def home() -> Path:
-    return Path(os.environ.get("TASKSPRINT_HOME", "~/.tasksprint")).expanduser()
 
 
 def read_login() -> Login | None:

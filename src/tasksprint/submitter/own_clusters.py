@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from tasksprint.submitter.login import home
+from tasksprint.basics.home import home
 
 
 class OwnCluster(Struct):

@@ -11,6 +11,8 @@ from types import BuiltinFunctionType
 
 import uvloop
 
+from tasksprint.basics.standard_streams import reserve_descriptors
+
 
 def new_background_loop() -> asyncio.AbstractEventLoop:
     """Return a new event loop, which another thread must run and close.
@@ -19,6 +21,7 @@ def new_background_loop() -> asyncio.AbstractEventLoop:
     created it. A blocked `write` then returns early, and an unbuffered `print` silently loses the rest of its text. The
     loop is therefore created in a thread that exits at once.
     """
+    reserve_descriptors()
     # gevent makes threads share one real thread, which uvloop would block. The standard loop's selector yields.
     if type(_thread.get_ident) is not BuiltinFunctionType:
         if not hasattr(os, "pidfd_open"):  # Waiting for a child process would block it too.

@@ -19,6 +19,7 @@ from functools import cache
 from pathlib import Path
 
 from tasksprint.basics.atomic_files import replacing
+from tasksprint.basics.home import home
 from tasksprint.wire.frames import HEADER_BYTES
 
 # The size of one TLS record. `read` returns one record at a time, and a larger buffer makes it three times slower.
@@ -125,8 +126,7 @@ def _describe_ssl_error(error: ssl.SSLError) -> str:
 @cache
 def own_keys() -> Keys:
     """Return this user's keys on this machine. The first use generates them, which takes about 0.1 s."""
-    home = Path(os.environ.get("TASKSPRINT_HOME", "~/.tasksprint")).expanduser()
-    path = home / "link-key.pem"
+    path = home() / "link-key.pem"
     try:
         status = path.stat()
         if status.st_uid == os.geteuid() and not status.st_mode & 0o077:

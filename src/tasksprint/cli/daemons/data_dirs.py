@@ -18,8 +18,9 @@ import stat
 from collections.abc import Collection
 from pathlib import Path
 
+from tasksprint.basics.home import home
 from tasksprint.cli.commands import Failure
-from tasksprint.submitter.login import home, write_private
+from tasksprint.submitter.login import write_private
 
 SHARED_FILE_SYSTEMS = ("nfs", "lustre", "gpfs", "beegfs", "ceph", "cifs", "smb", "panfs", "afs", "weka", "fuse.")
 

@@ -15,11 +15,11 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.home import home
 from tasksprint.cli.commands import Failure
 from tasksprint.limits import SANDBOX_PROCESSES
-from tasksprint.programs.private import own_paths, remember, remembered
+from tasksprint.programs.private import REGISTRY, own_paths, remember, remembered
 from tasksprint.programs.sandbox import BWRAP, KEYS, KINDS, NONE, NoSandbox, Sandbox
-from tasksprint.submitter.login import home
 
 _logger = logging.getLogger(__name__)
 DEFAULT_USER = "tasksprint"  # A client that is started as root switches to this user, if it exists.
@@ -77,7 +77,7 @@ def confine(
     group = Cgroup({name: limit for name, limit in limits.items() if limit})
     # Resolve these paths first, because switching the user changes the home directory.
     own_home, folders = Path(os.path.abspath(home())), [folder] if scratch is None else [folder, scratch]
-    private_paths, registry = [*folders, secret_file.absolute()], own_home / "private"
+    private_paths, registry = [*folders, secret_file.absolute()], own_home / REGISTRY
     remember(registry, private_paths)
     prefers_whole = sandbox == BWRAP or own_home.name == ".tasksprint"
     for name in () if prefers_whole or sandbox == NONE else ("secrets", "hosts", "by-host"):

@@ -14,13 +14,13 @@ from pathlib import Path
 from msgspec import Struct
 
 from tasksprint.api.slurm_options import SlurmOptions
+from tasksprint.basics.home import home
 from tasksprint.deploy.deployment import COORDINATORS
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import shell_lines
 from tasksprint.limits import MIB
 from tasksprint.programs.detached import import_root
 from tasksprint.sdk.sizes import in_bytes
-from tasksprint.submitter.login import home
 
 GRACE_S = 60  # How long before Slurm's time limit a client starts to hand its results to other clients.
 # Slurm is asked for a warning signal before a job's time limit only if that limit is at least this long. Slurm may send

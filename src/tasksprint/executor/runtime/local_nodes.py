@@ -20,6 +20,7 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeVar
 
+from tasksprint.basics.standard_streams import reserve_descriptors
 from tasksprint.worker import local_caller
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
@@ -41,15 +42,18 @@ class LocalNodes:
     """
 
     def __init__(self) -> None:
+        reserve_descriptors()
         self._has_reported = False
         self.gate_name = secrets.token_hex(NAME_BYTES // 2)
         self.records, sender = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.records.setblocking(False)
         self.records.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2 * RECORD_BYTES)
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * RECORD_BYTES)
-        with sender, tempfile.TemporaryFile(buffering=0) as gate:
+        with sender, tempfile.TemporaryFile(buffering=0) as gate, open(os.devnull, "wb") as null:
             gate.write(self.gate_name.encode())
-            self.descriptors = Descriptors(*map(_duplicate, (1, 2, sender.fileno(), gate.fileno())))
+            # If the script has started without a stream, one of its files may have that descriptor.
+            streams = 1 if sys.__stdout__ else null.fileno(), 2 if sys.__stderr__ else null.fileno()
+            self.descriptors = Descriptors(*map(os.dup, (*streams, sender.fileno(), gate.fileno())))
 
     def cancel(self, task: int) -> bool:
         """Prevent the task from starting. Return False if a node has already started it. This is not thread-safe."""
@@ -125,12 +129,3 @@ def _without(applied: list[str], parts: Iterable[_Part]) -> Iterator[_Part]:
             applied.remove(description)
         else:
             yield each
-
-
-def _duplicate(descriptor: int) -> int:
-    """Duplicate a descriptor to a number above 2. If the descriptor is closed, duplicate the null device instead."""
-    try:
-        return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 3)
-    except OSError:
-        with open(os.devnull, "wb") as null:
-            return fcntl.fcntl(null, fcntl.F_DUPFD_CLOEXEC, 3)

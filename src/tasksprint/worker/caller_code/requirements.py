@@ -15,6 +15,7 @@ from importlib import invalidate_caches
 from importlib.util import find_spec
 from pathlib import Path
 
+from tasksprint.basics.home import user_home
 from tasksprint.sdk.inheritance import INSTALLER, OWNER
 from tasksprint.sdk.machine_faults import Unfit
 
@@ -31,7 +32,7 @@ def user_folder(environment: Mapping[str, str]) -> Path:
 
     A sandbox shows a node this directory and no other user's, so users cannot change each other's packages.
     """
-    home = environment.get("TASKSPRINT_HOME") or os.path.join(environment.get("HOME", "~"), ".tasksprint")
+    home = environment.get("TASKSPRINT_HOME") or os.path.join(environment.get("HOME", user_home()), ".tasksprint")
     user = hashlib.sha256(os.fsencode(environment.get(OWNER, ""))).hexdigest()[:16]
     return Path(home).expanduser().absolute() / "requirements" / f"user-{user}"
 
