@@ -73,6 +73,11 @@ def test_a_pool_cannot_be_pickled_or_created_in_a_worker(pool):
         pool.apply(make_pool)
 
 
+def test_dask_takes_it_for_a_standard_pool(pool):
+    dask = pytest.importorskip("dask")
+    assert dask.delayed(abs)(-1).compute(scheduler="processes", pool=pool) == 1
+
+
 def test_waiting_times_out_and_can_be_resumed(pool, tmp_path):
     result = pool.apply_async(hold, (tmp_path, 1))
     iterators = [pool.imap(partial(hold, tmp_path), [2, 3], chunksize) for chunksize in (1, 2)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
-import multiprocessing
+import multiprocessing.pool
 import operator
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
@@ -25,6 +25,10 @@ from tasksprint.worker.pickling import bytecode, given, layout
 if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
 
+    _StandardPool = object  # Its methods have other result types.
+else:
+    _StandardPool = multiprocessing.pool.ThreadPool.__base__  # A script may have replaced the name `Pool` there.
+
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
 GROWING_SLOTS = 1_000  # The number of workers for which a map is divided if the cluster may still grow.
 # The arguments of `Executor` that a Pool passes on.
@@ -35,8 +39,10 @@ _S = TypeVar("_S")
 _T = TypeVar("_T")
 
 
-class Pool:
+class Pool(_StandardPool):
     """A replacement for `multiprocessing.Pool` that runs the calls on a cluster.
+
+    It is a `multiprocessing.pool.Pool` for libraries that accept only those, but shares no code with it.
 
     Parameters:
         processes: How many calls run at a time. The default is the number of cores, or of the cluster's slots.
