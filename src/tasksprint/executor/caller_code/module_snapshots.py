@@ -132,6 +132,7 @@ class ModuleSnapshots:
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             of_initializer=self.of_initializer,
+            seeded=script.seeded_modules(),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

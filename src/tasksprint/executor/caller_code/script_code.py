@@ -51,6 +51,7 @@ class ScriptCode:
         self.pauses: set[range] = set()  # The runs of `imports` that other statements follow.
         # For each user module that the code imports after other statements, the names that those have used.
         self.used_before: dict[str, frozenset[str]] = {}
+        self._seeded: set[str] = set()  # The user modules that it imports after it has seeded a global generator.
         self.uses = ModuleUses()
         self._is_assigned: dict[str, bool] = {}
         self._lazy: dict[Owner, set[Any]] = {}
@@ -152,6 +153,13 @@ class ScriptCode:
         )
         return set(filter(may_be_user_module, found))
 
+    def seeded_modules(self) -> set[str]:
+        """Return the user modules that are imported after a seed. In `sys.modules`, a module follows its imports."""
+        order, direct = list(sys.modules), {module_of(name) for name, _ in self.imports}
+        earlier = (reversed(order[: order.index(name)]) for name in self._seeded.intersection(order))
+        indirect = (it for each in earlier for it in takewhile(lambda name: name not in direct, each))
+        return self._seeded.union(filter(may_be_user_module, indirect))
+
     def _read(self, code: Code) -> None:
         used, latest, start = set[str](), -1, len(self.imports)
         for effect in code.effects:
@@ -165,6 +173,7 @@ class ScriptCode:
                     position = list(sys.modules).index(module)
                     if used and position > latest:  # Otherwise an earlier import had loaded it.
                         self.used_before[module] = frozenset(used)
+                        self._seeded.update([module] if _is_seeded_before(code, effect) else ())
                     latest = max(latest, position)
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
@@ -172,6 +181,15 @@ class ScriptCode:
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
+
+
+def _is_seeded_before(code: Code, end: Effect) -> bool:
+    """Return whether an earlier statement, or a function that it calls, seeds the generator of `random` or numpy."""
+    calls = [(code, it) for it in takewhile(lambda it: it is not end, code.effects) if it.is_for_effect]
+    callees = [each for _, it in calls if (each := code.callee(it))]
+    calls += [(each, it) for each in callees for it in each.effects if it.is_for_effect]
+    seeding = {id(global_at(module, "seed")) for module in ("random", "numpy.random")}
+    return any(it.arguments and id(each.value_of(it.path)) in seeding for each, it in calls)
 
 
 def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:

@@ -116,6 +116,7 @@ class Hints(NamedTuple):
     rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
+    seeded: Collection[str] = ()  # The modules that it imports after it has seeded a global generator.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

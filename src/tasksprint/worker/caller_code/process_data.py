@@ -116,7 +116,8 @@ class ProcessData:
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
             is_hashed = any(self._varying(each) and self._hashed.is_workers(each) for each in members)
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
-            asks = map(self._queries.is_asked, members)
+            is_seeded = is_drawn and top[0] in self._records.hints.seeded
+            asks = () if is_seeded else map(self._queries.is_asked, members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
