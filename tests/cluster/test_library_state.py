@@ -248,6 +248,69 @@ def test_a_modules_constant_does_not_follow_a_setting_that_the_script_changes_la
     assert (done.stdout, done.stderr) == ("True\nTrue\n", "")
 
 
+def test_a_modules_constants_do_not_follow_a_global_that_the_script_changes_again(tmp_path):
+    (tmp_path / "config.py").write_text("import os\nSIZE, OWNER = 1, os.getpid()")
+    (tmp_path / "lab.py").write_text(
+        "import config, os\nAREA = config.SIZE**2\nNAME = f'run number {config.SIZE}'\n"
+        "def look(): return AREA, NAME, config.SIZE, config.OWNER == os.getpid()"
+    )
+    text = """
+        import config, tasksprint
+        config.SIZE = 2
+        str(config.OWNER)
+        import lab
+        config.SIZE = 3
+        with tasksprint.Executor(1) as ex: print(*ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("4 run number 2 3 True\n", "")
+
+
+@pytest.mark.parametrize("line", ["random.seed(1)", "def fix(number): random.seed(number)\nfix(1)"])
+def test_a_module_has_the_scripts_draws_if_it_is_imported_after_a_seed(tmp_path, line):
+    (tmp_path / "inner.py").write_text("import random\nDRAWN = random.random()")
+    (tmp_path / "lab.py").write_text(
+        "import inner, random\nDRAWN = random.random()\ndef look(): return inner.DRAWN, DRAWN"
+    )
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result() == lab.look())"
+    done = script(tmp_path, f"import random, tasksprint\n{line}\nimport lab\n{call}")
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "logging.getLogger('lab').setLevel('ERROR')",
+        "logging.getLogger('lab').propagate = False; logging.disable()",
+        "logging.config.dictConfig({'version': 1, 'root': {'handlers': []}})",
+    ],
+)
+def test_a_workers_import_does_not_undo_the_scripts_later_logging_setup(tmp_path, line):
+    (tmp_path / "lab.py").write_text(f"import logging.config\n{line}\ndef say(): logging.getLogger('lab').info('hi')")
+    text = """
+        import lab, logging, sys, tasksprint
+        logging.basicConfig(stream=sys.stdout)
+        logging.disable(0)
+        logging.getLogger("lab").setLevel("INFO")
+        logging.getLogger("lab").propagate = True
+        with tasksprint.Executor(1) as ex: ex.submit(lab.say).result()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("INFO:lab:hi\n", "")
+
+
+def test_a_logger_that_the_script_has_disabled_stays_silent(tmp_path):
+    text = """
+        import logging, sys, tasksprint
+        logging.basicConfig(stream=sys.stdout)
+        logging.getLogger("old").disabled = True
+        def say(name): logging.getLogger(name).warning("hi")
+        with tasksprint.Executor(1) as ex: list(ex.map(say, ["old", "new"]))
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("WARNING:new:hi\n", "")
+
+
 def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
     compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
 

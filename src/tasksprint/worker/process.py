@@ -323,7 +323,8 @@ class Worker:
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True
-        context.apply_loggers(setup, None if self.local is None else self.local.log_handler)
+        make_handler = None if self.local is None else self.local.log_handler
+        self._imported.loggers.apply(setup.loggers, setup.custom_loggers, setup.logging_disabled, make_handler)
         self._start = os.getcwd(), dict(os.environ)
 
     def _install(self, requirements: Sequence[str]) -> None:

@@ -173,7 +173,9 @@ class Contexts:
         packed = [*([] if owner.is_local else imports.packed(self._store)), *self._files]
         snapshot, given = imports.snapshots.snapshot(imports.modules.pinned)
         chunks = archives.embed(snapshot) if owner.is_temporary else self._store(snapshot)
-        described = imports.described(chunks, reports_draws=self._preparation.reports_draws)
+        described = imports.described(
+            chunks, reports_draws=self._preparation.reports_draws, has_loggers=bool(setup.loggers)
+        )
         path = [os.path.abspath(entry) for entry in path if isinstance(entry, str)]
         made = plain(Call(understood, Context(setup, path, imports.modules.pinned, packed, authkey, described)))
         parts = {*chunks, *(part for archive in packed for part in archive.parts)}

@@ -67,7 +67,7 @@ class ScriptImports:
         metadata = archives.of_metadata(sum(packages.values(), ())) if packages else []
         return [self._archives[name][1] for name in packages] + metadata
 
-    def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
+    def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool, has_loggers: bool = False) -> Imports:
         script, order = self.snapshots.script, [name for name in list(sys.modules) if name in self.modules.pinned]
         direct = {module_of(name) for name, _ in script.imports}
         before = {name: [each for each in order[:at] if each in direct] for at, name in enumerate(order)}
@@ -78,7 +78,7 @@ class ScriptImports:
         ]
         for name, first in needed_first(repeated, script, self.modules).items():
             late[FIRST + name] = first, frozenset()
-        if snapshot:
+        if snapshot or has_loggers:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}
         for module, function in sorted(script.uses.unrepeated) if self.sends_settings else ():

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.imported_modules import Imports
@@ -49,40 +49,6 @@ class Context(NamedTuple):
     archives: Sequence[Archive]
     authkey: bytes = b""  # The key that proxies of a `multiprocessing.Manager` authenticate with.
     imports: Imports | None = None  # Release 0.3 sends none.
-
-
-def apply_loggers(setup: Setup, make_handler: Callable[[Any], Any] | None) -> None:
-    """Give the loggers the script's levels.
-
-    Each logger that has handlers in the script gets one from `make_handler`. Without that function, records go to
-    standard error unless the worker configures handlers of its own.
-    """
-    if not (loggers := setup.loggers) and not setup.logging_disabled:
-        return
-    import logging
-
-    manager, waiting = logging.Logger.manager, dict(loggers)
-    get_logger = manager.getLogger
-
-    def configured(name: str) -> logging.Logger:
-        logger = logging.root if name == logging.root.name else get_logger(name)
-        if name in waiting:
-            level, propagates, has_handlers = waiting.pop(name)
-            logger.setLevel(level)
-            if make_handler is not None:
-                logger.propagate = propagates
-                if has_handlers:
-                    logger.addHandler(make_handler(logger))
-        return logger
-
-    logging.disable(setup.logging_disabled)
-    # A handler on the root logger would make an initializer's `basicConfig` do nothing.
-    if make_handler is None and logging.lastResort and any(has_handlers for *_, has_handlers in loggers.values()):
-        logging.lastResort.setLevel(logging.NOTSET)
-    for name in loggers.keys() - set(setup.custom_loggers):
-        configured(name)
-    if waiting:  # Only its own module can create a logger that has a class of its own.
-        manager.getLogger = configured  # type: ignore[method-assign]
 
 
 def describe_filters() -> list[Filter]:

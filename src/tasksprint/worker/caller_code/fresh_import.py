@@ -6,8 +6,8 @@ import os
 import pickle
 import signal
 import sys
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from subprocess import DEVNULL, PIPE, Popen
@@ -16,15 +16,14 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.sdk.inheritance import python_options
-from tasksprint.worker import lifecycle, settings
+from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
+from tasksprint.worker.caller_code.import_state import ImportState
 from tasksprint.worker.caller_code.object_graph import Fingerprints
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import given, layout, trial_copies
-from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
@@ -64,14 +63,10 @@ def read(
     is_worker: bool = False,
     inputs: ImportInputs | None = None,
     hash_seed: int = 0,
+    assigned_early: Mapping[str, Sequence[Route]] = {},
 ) -> Imported:
-    """Import the modules at which the routes start, and return the fields of the objects to which they lead.
-
-    The import has this process's settings. A value that is computed with one, such as a precision, would otherwise
-    seem to differ in each import.
-    """
-    names = settings.MODULES & sys.modules.keys()
-    chosen = {name: small_pickle(settings.read(name), settings.PICKLE_BYTES) for name in names}
+    """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
+    state = ImportState(assigned_early)
     command = [sys.executable, *python_options(), "-P", "-c", _PROGRAM]
     variables = {**environment, "PYTHONHASHSEED": str(hash_seed)}
     # With one seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
@@ -83,7 +78,7 @@ def read(
         with child.stdin:
             child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
             child.stdin.write(
-                pickle.dumps((routes, code, sys.argv, is_worker, chosen, inputs or ImportInputs(set(code.modules))))
+                pickle.dumps((routes, code, sys.argv, is_worker, state, inputs or ImportInputs(set(code.modules))))
             )
         return Imported(*pickle.load(child.stdout))
     return Imported()
@@ -91,7 +86,7 @@ def read(
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    routes, code, sys.argv[:], is_worker, chosen, inputs = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker, state, inputs = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
     output, modules, required = os.dup(1), {}, list[str]()
     os.dup2(2, 1)  # A module may print.
@@ -99,9 +94,7 @@ def answer() -> None:
     sys.meta_path.insert(0, code)
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-    for name in chosen.keys() & sys.modules.keys():
-        _apply(chosen, name)
-    ImportHook(partial(_applying, chosen), chosen.__contains__).install()
+    state.install()
     inputs.install(is_worker=is_worker)
     for name in (route[0] for route in routes if len(route) == 1):
         try:
@@ -114,17 +107,6 @@ def answer() -> None:
     with open(output, "wb") as stream:
         pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
-
-
-def _apply(chosen: Mapping[str, bytes], module: str) -> None:
-    with suppress(Exception):  # A setting may be a function of the script.
-        settings.write(module, pickle.loads(chosen[module]))
-
-
-@contextmanager
-def _applying(chosen: Mapping[str, bytes], module: str) -> Iterator[None]:
-    yield
-    _apply(chosen, module)
 
 
 def fields_on(routes: Sequence[Route], modules: dict[Any, Any]) -> dict[Route, dict[Any, Any]]:

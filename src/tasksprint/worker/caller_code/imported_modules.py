@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
+from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
@@ -57,6 +58,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
+        self.loggers = ScriptLoggers()
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -77,20 +79,19 @@ class ImportedModules:
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        return is_listed or (bool(imports.repeated or roots) and not self._is_inside_import())
+        return is_listed or (bool(imports.repeated or roots or self.loggers.is_active) and not self._is_inside_import())
 
     def _is_inside_import(self, ignored: str = "") -> bool:
         """Return whether this thread is repeating an import that the script has made.
 
         A module that only a call imports must see the script's state, and no module of the script can need it.
         """
-        packages = self.imports.late.get(PACKAGES, ([], None))[1]
-        for name in being_imported() - {ignored}:
-            top = name.partition(".")[0]
-            is_in_script = packages is None or top in packages or top in sys.stdlib_module_names
-            if name in self._code.modules or (is_in_script and is_library(name)):
-                return True
-        return False
+        return any(map(self._is_in_script, being_imported() - {ignored}))
+
+    def _is_in_script(self, name: str) -> bool:
+        packages, top = self.imports.late.get(PACKAGES, ([], None))[1], name.partition(".")[0]
+        may_have_package = packages is None or top in packages or top in sys.stdlib_module_names
+        return name in self._code.modules or (may_have_package and is_library(name))
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -218,6 +219,8 @@ class ImportedModules:
     def _importing(self, name: str) -> Iterator[None]:
         is_outermost, late = not self._user_imports, self.imports.late.get(name)
         with ExitStack() as stack:
+            if self.loggers.is_active and self._is_in_script(name):
+                stack.enter_context(self.loggers.kept())
             if name in self._code.modules:
                 stack.enter_context(self._working())
                 if is_outermost:
@@ -226,7 +229,7 @@ class ImportedModules:
                         with suppress(Exception, SystemExit):  # `_repeat_imports` tries again, and warns.
                             import_module(each)
             if late and name not in self._repeated:
-                self._prepare_late_import(*late)
+                self._prepare_late_import(name, *late)
             yield
         if name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
@@ -235,7 +238,7 @@ class ImportedModules:
             self._module_count = 0
             self.catch_up(just_imported=name)
 
-    def _prepare_late_import(self, earlier: Sequence[str], used: frozenset[str]) -> None:
+    def _prepare_late_import(self, module: str, earlier: Sequence[str], used: frozenset[str]) -> None:
         """Set the globals that the script may have changed before it imported a module that reads them."""
         changed = {name: steps for name in earlier if (steps := self._records.data_among(name, used))}
         for name in earlier if changed else ():
@@ -243,6 +246,7 @@ class ImportedModules:
                 import_module(name)
         for name in filter(_is_complete, changed):
             self._state.assign_early(name, changed[name])
+        self._own_values.note_early(module, changed)
 
 
 def _is_complete(name: str) -> bool:

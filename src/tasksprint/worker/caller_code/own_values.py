@@ -57,13 +57,15 @@ _TIME_DIGITS = 4
 class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, cache(environment)
-        self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
+        self._imports: dict[tuple[int, ...], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
         self._related, self.changes = RelatedValues(code), PossibleChanges(records, code)
         self.users = self.changes.users
         self._of_script: set[Route] = set()  # The globals that have got a value from the script's machine.
+        self._own_globals: set[Route] = set()  # The globals in which this worker has kept a value.
         self._queries: Any = None
         self._process_data: Any = None
+        self._assigned_early: dict[str, list[Route]] = {}  # The globals that were set before each module's import.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -71,6 +73,12 @@ class OwnValues:
         """Note the directory and the variables of this process, before any user code can change them."""
         if self._first_folder is None:
             self._first_folder, self._first_variables = os.getcwd(), dict(os.environ)
+
+    def note_early(self, module: str, names: Mapping[str, set[Step]]) -> None:
+        """Note the globals of other modules that have got the script's values before this one's import."""
+        routes: list[Route] = [(home, step) for home, steps in names.items() for step in steps]
+        if assigned := [each for each in routes if each not in self._own_globals]:
+            self._assigned_early[module] = assigned
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any, *, has_moved: bool) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made.
@@ -89,6 +97,7 @@ class OwnValues:
         if self._is_kept_whole(field):
             related.note_name(route, Kept(holder, step, own, other))
             self._report_inputs(field)
+            self._own_globals.add(route[:2])
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self.is_like_script()
@@ -112,6 +121,7 @@ class OwnValues:
             is_random = is_data or (int in map(type, route) and own is not layout.MISSING)
             has_name = any(may_be_name(each) or may_be_address(each) for each in keys)
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
+        self._own_globals.update([route[:2]] if is_own else ())
         return is_own
 
     def is_local(self) -> bool:
@@ -236,6 +246,7 @@ class OwnValues:
         """Return whether a text has the digits of a time, and no code or program of the script can explain it."""
         hints, own = self.records.hints, field.own
         has_digits = issubclass(type(own), str | PurePath) and sum(map(str.isdigit, str(own))) >= _TIME_DIGITS
+        has_digits = has_digits and len({len(os.path.basename(str(each))) for each in (own, field.other)}) == 1
         is_exposed = len(field.route) > 1 and self.users.is_among(field.top_route, self.records.uses.exposed)
         return has_digits and not (is_exposed or self.changes.may_be_changed(field) or graph.REFUSED in hints.imported)
 
@@ -333,9 +344,10 @@ class OwnValues:
         from tasksprint.worker.caller_code import fresh_import
 
         records, is_worker = self.records.snapshot.records, variables is None
-        if (key := (len(records), is_worker, hash_seed)) not in self._imports:
+        if (key := (len(records), len(self._assigned_early), is_worker, hash_seed)) not in self._imports:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
+            options["assigned_early"] = self._assigned_early
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
 

@@ -1,0 +1,52 @@
+"""Gives a fresh import the state under which this process has imported the user's modules.
+
+A value that a module computes from that state, such as a precision, would otherwise seem to differ in each import.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from importlib import import_module
+
+from tasksprint.sdk.import_hook import ImportHook
+from tasksprint.worker import settings
+from tasksprint.worker.pickling.by_value import small_pickle
+from tasksprint.worker.pickling.layout import Route, global_at
+
+
+class ImportState:
+    """The settings of libraries, and the globals of other modules that were set before each module's import.
+
+    It is created in this process and installed in the new one, which skips whatever it cannot load.
+    """
+
+    def __init__(self, assigned_early: Mapping[str, Sequence[Route]]) -> None:
+        self._settings = {name: _pickled(settings.read(name)) for name in settings.MODULES & sys.modules.keys()}
+        self._globals = {
+            module: [(str(home), str(name), _pickled(global_at(str(home), str(name)))) for home, name in routes]
+            for module, routes in assigned_early.items()
+        }
+
+    def install(self) -> None:
+        for name in self._settings.keys() & sys.modules.keys():
+            self._apply_settings(name)
+        ImportHook(self._importing, {*self._settings, *self._globals}.__contains__).install()
+
+    @contextmanager
+    def _importing(self, module: str) -> Iterator[None]:
+        for home, name, data in self._globals.get(module, ()):
+            with suppress(Exception):
+                setattr(import_module(home), name, pickle.loads(data))
+        yield
+        self._apply_settings(module)
+
+    def _apply_settings(self, module: str) -> None:
+        with suppress(Exception):
+            settings.write(module, pickle.loads(self._settings[module]))
+
+
+def _pickled(value: object) -> bytes:
+    return small_pickle(value, settings.PICKLE_BYTES)
