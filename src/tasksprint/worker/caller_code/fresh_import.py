@@ -63,10 +63,10 @@ def read(
     is_worker: bool = False,
     inputs: ImportInputs | None = None,
     hash_seed: int = 0,
-    assigned_early: Mapping[str, Sequence[Route]] = {},
+    state: ImportState | None = None,
 ) -> Imported:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
-    state = ImportState(assigned_early)
+    state = state or ImportState({})
     command = [sys.executable, *python_options(), "-P", "-c", _PROGRAM]
     variables = {**environment, "PYTHONHASHSEED": str(hash_seed)}
     # With one seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.

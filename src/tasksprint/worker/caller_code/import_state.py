@@ -13,39 +13,42 @@ from importlib import import_module
 
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker import settings
+from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.by_value import small_pickle
-from tasksprint.worker.pickling.layout import Route, global_at
+from tasksprint.worker.pickling.layout import Route
 
 
 class ImportState:
-    """The settings of libraries, and the globals of other modules that were set before each module's import.
+    """The settings of libraries, and the fields of other modules that were set before each module's import.
 
     It is created in this process and installed in the new one, which skips whatever it cannot load.
     """
 
     def __init__(self, assigned_early: Mapping[str, Sequence[Route]]) -> None:
         self._settings = {name: _pickled(settings.read(name)) for name in settings.MODULES & sys.modules.keys()}
-        self._globals = {
-            module: [(str(home), str(name), _pickled(global_at(str(home), str(name)))) for home, name in routes]
-            for module, routes in assigned_early.items()
-        }
+        self._fields = {name: [(it, _pickled(value_at(it))) for it in each] for name, each in assigned_early.items()}
 
     def install(self) -> None:
         for name in self._settings.keys() & sys.modules.keys():
             self._apply_settings(name)
-        ImportHook(self._importing, {*self._settings, *self._globals}.__contains__).install()
+        ImportHook(self._importing, {*self._settings, *self._fields}.__contains__).install()
 
     @contextmanager
     def _importing(self, module: str) -> Iterator[None]:
-        for home, name, data in self._globals.get(module, ()):
+        for route, data in self._fields.get(module, ()):
             with suppress(Exception):
-                setattr(import_module(home), name, pickle.loads(data))
+                holder = layout.follow(import_module(str(route[0])), route[1:-1])
+                layout.set_field(holder, route[-1], pickle.loads(data))
         yield
         self._apply_settings(module)
 
     def _apply_settings(self, module: str) -> None:
         with suppress(Exception):
             settings.write(module, pickle.loads(self._settings[module]))
+
+
+def value_at(route: Route) -> object:
+    return layout.follow(sys.modules.get(str(route[0])), route[1:])
 
 
 def _pickled(value: object) -> bytes:

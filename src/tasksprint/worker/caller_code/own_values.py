@@ -31,6 +31,7 @@ from pathlib import PurePath
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.import_state import ImportState, value_at
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
@@ -62,10 +63,10 @@ class OwnValues:
         self._related, self.changes = RelatedValues(code), PossibleChanges(records, code)
         self.users = self.changes.users
         self._of_script: set[Route] = set()  # The globals that have got a value from the script's machine.
-        self._own_globals: set[Route] = set()  # The globals in which this worker has kept a value.
+        self._own_fields: set[Route] = set()  # The fields in which this worker has kept its value.
         self._queries: Any = None
         self._process_data: Any = None
-        self._assigned_early: dict[str, list[Route]] = {}  # The globals that were set before each module's import.
+        self._assigned_early: dict[str, list[Route]] = {}  # The fields that were set before each module's import.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -77,8 +78,12 @@ class OwnValues:
     def note_early(self, module: str, names: Mapping[str, set[Step]]) -> None:
         """Note the globals of other modules that have got the script's values before this one's import."""
         routes: list[Route] = [(home, step) for home, steps in names.items() for step in steps]
-        if assigned := [each for each in routes if each not in self._own_globals]:
-            self._assigned_early[module] = assigned
+        holders = {each[:end] for each in self._own_fields for end in range(len(each))} if routes else set()
+        for route in routes:  # Of an object that also holds a value of this worker, only the other fields count.
+            if route in holders:
+                routes += [(*route, step) for step in layout.fields_of(value_at(route))]
+            elif route not in self._own_fields:
+                self._assigned_early.setdefault(module, []).append(route)
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any, *, has_moved: bool) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made.
@@ -97,7 +102,7 @@ class OwnValues:
         if self._is_kept_whole(field):
             related.note_name(route, Kept(holder, step, own, other))
             self._report_inputs(field)
-            self._own_globals.add(route[:2])
+            self._own_fields.add(route)
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self.is_like_script()
@@ -121,7 +126,7 @@ class OwnValues:
             is_random = is_data or (int in map(type, route) and own is not layout.MISSING)
             has_name = any(may_be_name(each) or may_be_address(each) for each in keys)
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
-        self._own_globals.update([route[:2]] if is_own else ())
+        self._own_fields.update([route] if is_own else ())
         return is_own
 
     def is_local(self) -> bool:
@@ -347,7 +352,7 @@ class OwnValues:
         if (key := (len(records), len(self._assigned_early), is_worker, hash_seed)) not in self._imports:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
-            options["assigned_early"] = self._assigned_early
+            options["state"] = ImportState(self._assigned_early)
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
 
