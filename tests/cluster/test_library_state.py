@@ -249,17 +249,19 @@ def test_a_modules_constant_does_not_follow_a_setting_that_the_script_changes_la
 
 
 def test_a_modules_constants_do_not_follow_a_global_that_the_script_changes_again(tmp_path):
-    (tmp_path / "config.py").write_text("import os\nSIZE, OWNER = 1, os.getpid()")
+    (tmp_path / "config.py").write_text(
+        "import os\nSIZE, OWNER = 1, os.getpid()\nMIXED = {'size': 1, 'id': os.getpid()}"
+    )
     (tmp_path / "lab.py").write_text(
-        "import config, os\nAREA = config.SIZE**2\nNAME = f'run number {config.SIZE}'\n"
+        "import config, os\nAREA = config.SIZE * config.MIXED['size']\nNAME = f'run number {config.SIZE}'\n"
         "def look(): return AREA, NAME, config.SIZE, config.OWNER == os.getpid()"
     )
     text = """
         import config, tasksprint
-        config.SIZE = 2
+        config.SIZE = config.MIXED['size'] = 2
         str(config.OWNER)
         import lab
-        config.SIZE = 3
+        config.SIZE = config.MIXED['size'] = 3
         with tasksprint.Executor(1) as ex: print(*ex.submit(lab.look).result())
     """
     done = script(tmp_path, text)
@@ -297,6 +299,43 @@ def test_a_workers_import_does_not_undo_the_scripts_later_logging_setup(tmp_path
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("INFO:lab:hi\n", "")
+
+
+@pytest.mark.parametrize(
+    ("setup", "line", "initializer", "expected"),
+    [
+        ("log.addHandler(OUT)", "log.removeHandler(setup.OUT); logging.basicConfig()", "pass", "INFO:lab:hi"),
+        ("log.addHandler(logging.NullHandler()); logging.lastResort.level = 0", "", "pass", ""),
+        ("logging.basicConfig(force=True)", "", "logging.basicConfig(force=True, format='own %(msg)s')", "own hi"),
+        (
+            "logging.basicConfig(); log.setLevel(10)",
+            "log.setLevel(50)",
+            "importlib.reload(setup_module())",
+            "INFO:lab:hi",
+        ),
+        (
+            "logging.config.dictConfig({'version': 1})",
+            "log.disabled = False; logging.basicConfig()",
+            "pass",
+            "INFO:lab:hi",
+        ),
+    ],
+)
+def test_a_modules_logging_setup_comes_before_the_scripts_and_the_initializers(
+    tmp_path, setup, line, initializer, expected
+):
+    start = "import logging.config\nlog, OUT = logging.getLogger('lab'), logging.StreamHandler()"
+    (tmp_path / "setup.py").write_text(f"{start}\nlog.setLevel('INFO')\n{setup}")
+    text = f"""
+        import importlib, logging, setup, tasksprint
+        log = logging.getLogger("lab")
+        {line}
+        def setup_module(): return importlib.import_module("setup")
+        def prepare(): {initializer}
+        def say(): setup.OUT and log.info("hi")
+        with tasksprint.Executor(1, initializer=prepare) as ex: ex.submit(say).result()
+    """
+    assert script(tmp_path, text).stderr.strip() == expected
 
 
 def test_a_logger_that_the_script_has_disabled_stays_silent(tmp_path):

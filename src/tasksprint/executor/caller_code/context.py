@@ -27,6 +27,7 @@ from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement, later_variables, settings, working_directory
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import understood
+from tasksprint.worker.caller_code.loggers import DISABLED, named_loggers
 from tasksprint.worker.pickling.by_value import Call
 
 # If the pickled context (the modules, files and settings for the workers) is at most this large, it is embedded in
@@ -219,10 +220,10 @@ def _authkey() -> bytes:
 
 def _loggers() -> dict[str, Any]:
     """Return the fields of `Setup` that describe the loggers which the script has configured."""
-    named = [each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger)]
-    found = {}
+    named, found = named_loggers(), {}
     for each in (logging.root, *named):
-        state = each.level, each.propagate, any(not isinstance(it, logging.NullHandler) for it in each.handlers)
+        has_handlers = any(not isinstance(it, logging.NullHandler) for it in each.handlers)
+        state = each.level + DISABLED * bool(each.disabled), each.propagate, has_handlers
         if state != (logging.NOTSET if each.parent else logging.WARNING, True, False):
             found[each.name] = state
     custom = [each.name for each in named if each.name in found and type(each).__module__ != "logging"]

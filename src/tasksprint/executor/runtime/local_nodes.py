@@ -75,7 +75,7 @@ class LocalNodes:
         record, rest = logging.makeLogRecord(fields | {"args": fields["args"] or ()}), logging.Filterer()
         rest.filters = list(_without(applied, logging.getLogger(record.name).filters))
         with self._reporting_failure():
-            if logging.getLogger(record.name).disabled or not (kept := rest.filter(record)):
+            if not (kept := rest.filter(record)):
                 return
             record = kept if isinstance(kept, logging.LogRecord) else record
         for handler in _without(applied, logging.getLogger(logger).handlers):

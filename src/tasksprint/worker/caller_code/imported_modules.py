@@ -59,6 +59,7 @@ class ImportedModules:
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self.loggers = ScriptLoggers()
+        self._first_packages: frozenset[str] | None = None  # Those that the script had at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -73,13 +74,17 @@ class ImportedModules:
             with suppress(EOFError):
                 hints = Hints(*pickle.load(stream))
             self._state.look_for(self._records.extend(snapshot, hints))
+        if self._first_packages is None:
+            self._first_packages = imports.late.get(PACKAGES, ([], frozenset()))[1]
         self.imports, self._module_count = imports, 0
         self._hook.install()
 
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        return is_listed or (bool(imports.repeated or roots or self.loggers.is_active) and not self._is_inside_import())
+        return is_listed or (
+            bool(imports.repeated or roots or self.loggers.is_guarding) and not self._is_inside_import()
+        )
 
     def _is_inside_import(self, ignored: str = "") -> bool:
         """Return whether this thread is repeating an import that the script has made.
@@ -92,6 +97,11 @@ class ImportedModules:
         packages, top = self.imports.late.get(PACKAGES, ([], None))[1], name.partition(".")[0]
         may_have_package = packages is None or top in packages or top in sys.stdlib_module_names
         return name in self._code.modules or (may_have_package and is_library(name))
+
+    def _precedes_setup(self, name: str) -> bool:
+        """Return whether the script made a running import before its first call. A reload does not count."""
+        has_package = name.partition(".")[0] in (self._first_packages or ())
+        return has_package and self._is_in_script(name) and not _is_complete(name)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -219,7 +229,7 @@ class ImportedModules:
     def _importing(self, name: str) -> Iterator[None]:
         is_outermost, late = not self._user_imports, self.imports.late.get(name)
         with ExitStack() as stack:
-            if self.loggers.is_active and self._is_in_script(name):
+            if self.loggers.is_guarding and self._precedes_setup(name):
                 stack.enter_context(self.loggers.kept())
             if name in self._code.modules:
                 stack.enter_context(self._working())

@@ -7,13 +7,18 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+# This is added to the level of a disabled logger. A worker of release 0.4 then drops its records too.
+DISABLED = 1 << 30
+
 
 class ScriptLoggers:
     """The loggers that the script has configured."""
 
     def __init__(self) -> None:
-        self.is_active = False
-        # The attributes that each logger has got, and its handler for the script or None.
+        self.is_guarding = False  # Whether there are such loggers, and no import is already inside `kept`.
+        self._forwards = False
+        self._of_imports: list[Any] = []  # The handlers that the script's modules have added.
+        # The attributes that each logger has got, and the handler that forwards its records, or None.
         self._configured: dict[Any, tuple[dict[str, Any], Any]] = {}
 
     def apply(
@@ -32,16 +37,19 @@ class ScriptLoggers:
             return
         import logging
 
-        manager, waiting, self.is_active = logging.Logger.manager, dict(states), True
-        get_logger = manager.getLogger
+        manager, waiting, self.is_guarding = logging.Logger.manager, dict(states), True
+        get_logger, self._forwards = manager.getLogger, make_handler is not None
 
         def configured(name: str) -> logging.Logger:
             logger = logging.root if name == logging.root.name else get_logger(name)
             if name in waiting:
                 level, propagates, has_handlers = waiting.pop(name)
-                fields = {"level": level, "disabled": False} | ({"propagate": propagates} if make_handler else {})
-                self._configured[logger] = fields, make_handler(logger) if make_handler and has_handlers else None
-                _configure(logger, *self._configured[logger])
+                fields = {"level": level - DISABLED * (level >= DISABLED), "disabled": level >= DISABLED}
+                fields |= {"propagate": propagates} if make_handler else {}
+                forwarder = make_handler(logger) if make_handler and has_handlers else None
+                self._configured[logger] = fields, forwarder
+                vars(logger).update(fields, handlers=[*logger.handlers, *filter(None, [forwarder])])
+                logger.setLevel(logger.level)  # This clears the loggers' caches of their levels.
             return logger
 
         logging.disable(disabled_level)
@@ -56,19 +64,31 @@ class ScriptLoggers:
     @contextmanager
     def kept(self) -> Iterator[None]:
         """Undo what an import does to these loggers. The script has made it too, and may have changed them since."""
-        before = {  # The initializer or a call may have changed them too.
-            logger: ({name: getattr(logger, name) for name in fields}, handler if handler in logger.handlers else None)
-            for logger, (fields, handler) in self._configured.copy().items()
-        }
-        disabled_level = sys.modules["logging"].root.manager.disable
-        yield
-        for logger, state in (self._configured | before).items():
-            _configure(logger, *state)
-        sys.modules["logging"].disable(disabled_level)
+        logging, before = sys.modules["logging"], {}
+        for logger, (fields, forwarder) in self._configured.copy().items():
+            # The initializer or a call may have changed them too. Hiding their handlers keeps those from being closed.
+            own = [each for each in logger.handlers if each not in self._of_imports]
+            before[logger] = {name: getattr(logger, name) for name in fields}, own
+            logger.handlers = [each for each in logger.handlers if each is forwarder or each not in own]
+        disabled_level, disabled = logging.root.manager.disable, {each for each in named_loggers() if each.disabled}
+        self.is_guarding = False
+        try:
+            yield
+        finally:
+            for logger in named_loggers():  # `dictConfig` disables all that exist, which depends on the order.
+                logger.disabled = logger in disabled
+            for logger, (fields, forwarder) in self._configured.copy().items():
+                fields, own = before.get(logger, (fields, [forwarder] if forwarder else []))
+                added = [each for each in logger.handlers if each not in own]
+                self._of_imports += added
+                # Without the forwarder, the script has no handlers there, or this worker has replaced them.
+                is_kept = forwarder in own or not self._forwards
+                added = [each for each in added if is_kept or isinstance(each, logging.NullHandler)]
+                vars(logger).update(fields, handlers=own + added)
+            logging.disable(disabled_level)  # This also clears the caches.
+            self.is_guarding = True
 
 
-def _configure(logger: Any, fields: dict[str, Any], handler: Any) -> None:
-    vars(logger).update(fields)
-    logger.setLevel(logger.level)  # This clears the caches of all levels.
-    if handler is not None:
-        logger.addHandler(handler)  # This does nothing if the logger has it.
+def named_loggers() -> list[Any]:
+    logging = sys.modules["logging"]
+    return [each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger)]
