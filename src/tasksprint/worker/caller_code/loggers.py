@@ -67,9 +67,9 @@ class ScriptLoggers:
         logging, before = sys.modules["logging"], {}
         for logger, (fields, forwarder) in self._configured.copy().items():
             # The initializer or a call may have changed them too. Hiding their handlers keeps those from being closed.
-            own = [each for each in logger.handlers if each not in self._of_imports]
-            before[logger] = {name: getattr(logger, name) for name in fields}, own
-            logger.handlers = [each for each in logger.handlers if each is forwarder or each not in own]
+            before[logger] = {name: getattr(logger, name) for name in fields}, logger.handlers[:]
+            if self._forwards:
+                logger.handlers = [each for each in logger.handlers if each is forwarder or each in self._of_imports]
         disabled_level, disabled = logging.root.manager.disable, {each for each in named_loggers() if each.disabled}
         self.is_guarding = False
         try:
@@ -78,15 +78,20 @@ class ScriptLoggers:
             for logger in named_loggers():  # `dictConfig` disables all that exist, which depends on the order.
                 logger.disabled = logger in disabled
             for logger, (fields, forwarder) in self._configured.copy().items():
-                fields, own = before.get(logger, (fields, [forwarder] if forwarder else []))
-                added = [each for each in logger.handlers if each not in own]
-                self._of_imports += added
-                # Without the forwarder, the script has no handlers there, or this worker has replaced them.
-                is_kept = forwarder in own or not self._forwards
-                added = [each for each in added if is_kept or isinstance(each, logging.NullHandler)]
-                vars(logger).update(fields, handlers=own + added)
+                fields, handlers = before.get(logger, (fields, [forwarder] if forwarder else []))
+                vars(logger).update(fields)
+                if self._forwards:
+                    logger.handlers = self._merged(handlers, logger.handlers, forwarder)
             logging.disable(disabled_level)  # This also clears the caches.
             self.is_guarding = True
+
+    def _merged(self, before: list[Any], after: list[Any], forwarder: Any) -> list[Any]:
+        """Return a logger's handlers after an import, which can remove only those of other imports."""
+        added = [each for each in after if each not in before]
+        if forwarder not in before:  # The script has no handlers there, or this worker has replaced them.
+            added = [each for each in added if isinstance(each, sys.modules["logging"].NullHandler)]
+        self._of_imports += added
+        return [each for each in before if each in after or each not in self._of_imports] + added
 
 
 def named_loggers() -> list[Any]:

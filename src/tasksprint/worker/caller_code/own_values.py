@@ -251,7 +251,8 @@ class OwnValues:
         """Return whether a text has the digits of a time, and no code or program of the script can explain it."""
         hints, own = self.records.hints, field.own
         has_digits = issubclass(type(own), str | PurePath) and sum(map(str.isdigit, str(own))) >= _TIME_DIGITS
-        has_digits = has_digits and len({len(os.path.basename(str(each))) for each in (own, field.other)}) == 1
+        if has_digits and type(field.other) is type(own):  # Two times in one format have the same length.
+            has_digits = len(os.path.basename(own)) == len(os.path.basename(field.other))
         is_exposed = len(field.route) > 1 and self.users.is_among(field.top_route, self.records.uses.exposed)
         return has_digits and not (is_exposed or self.changes.may_be_changed(field) or graph.REFUSED in hints.imported)
 
