@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.limits import MIB
 
-PICKLE_BYTES = MIB  # The limit for the settings of one library.
+PICKLE_BYTES = MIB  # The limit for one pickle of settings.
 
 
 class _Settings(NamedTuple):
@@ -173,10 +173,9 @@ def preserved(folder: str, variables: Mapping[str, str]) -> Iterator[None]:
     """Run a block in this directory and environment. Undo what it does to settings, variables and existing loggers."""
     import logging
 
-    named = (each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger))
     loggers = {
         each: (each.level, each.propagate, each.disabled, each.handlers[:], each.filters[:])
-        for each in (logging.root, *named)
+        for each in (logging.root, *named_loggers())
     }
     present, before = dict(os.environ), {name: read(name) for name in MODULES & sys.modules.keys()}
     disabled_level = logging.root.manager.disable
@@ -192,6 +191,12 @@ def preserved(folder: str, variables: Mapping[str, str]) -> Iterator[None]:
     logging.disable(disabled_level)  # This also clears the loggers' caches of their levels.
     for name, settings in before.items():
         write(name, settings)
+
+
+def named_loggers() -> list[Any]:
+    import logging
+
+    return [each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger)]
 
 
 def command_line_values() -> set[str]:

@@ -27,7 +27,7 @@ from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement, later_variables, settings, working_directory
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import understood
-from tasksprint.worker.caller_code.loggers import DISABLED, named_loggers
+from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.pickling.by_value import Call
 
 # If the pickled context (the modules, files and settings for the workers) is at most this large, it is embedded in
@@ -174,9 +174,8 @@ class Contexts:
         packed = [*([] if owner.is_local else imports.packed(self._store)), *self._files]
         snapshot, given = imports.snapshots.snapshot(imports.modules.pinned)
         chunks = archives.embed(snapshot) if owner.is_temporary else self._store(snapshot)
-        described = imports.described(
-            chunks, reports_draws=self._preparation.reports_draws, has_loggers=bool(setup.loggers)
-        )
+        reports_draws = self._preparation.reports_draws
+        described = imports.described(chunks, reports_draws=reports_draws, has_loggers=bool(setup.loggers))
         path = [os.path.abspath(entry) for entry in path if isinstance(entry, str)]
         made = plain(Call(understood, Context(setup, path, imports.modules.pinned, packed, authkey, described)))
         parts = {*chunks, *(part for archive in packed for part in archive.parts)}
@@ -220,7 +219,7 @@ def _authkey() -> bytes:
 
 def _loggers() -> dict[str, Any]:
     """Return the fields of `Setup` that describe the loggers which the script has configured."""
-    named, found = named_loggers(), {}
+    named, found = settings.named_loggers(), {}
     for each in (logging.root, *named):
         has_handlers = any(not isinstance(it, logging.NullHandler) for it in each.handlers)
         state = each.level + DISABLED * bool(each.disabled), each.propagate, has_handlers

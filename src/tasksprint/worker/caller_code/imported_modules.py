@@ -82,9 +82,8 @@ class ImportedModules:
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        return is_listed or (
-            bool(imports.repeated or roots or self.loggers.is_guarding) and not self._is_inside_import()
-        )
+        has_work = bool(imports.repeated or roots or self.loggers.is_guarding)
+        return is_listed or (has_work and not self._is_inside_import())
 
     def _is_inside_import(self, ignored: str = "") -> bool:
         """Return whether this thread is repeating an import that the script has made.
@@ -99,7 +98,7 @@ class ImportedModules:
         return name in self._code.modules or (may_have_package and is_library(name))
 
     def _precedes_setup(self, name: str) -> bool:
-        """Return whether the script made a running import before its first call. A reload does not count."""
+        """Return whether the script imported a module before its first call, and this is not a reload of it."""
         has_package = name.partition(".")[0] in (self._first_packages or ())
         return has_package and self._is_in_script(name) and not _is_complete(name)
 

@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+from tasksprint.worker.settings import named_loggers
+
 # This is added to the level of a disabled logger. A worker of release 0.4 then drops its records too.
 DISABLED = 1 << 30
 
@@ -66,9 +68,9 @@ class ScriptLoggers:
         """Undo what an import does to these loggers. The script has made it too, and may have changed them since."""
         logging, before = sys.modules["logging"], {}
         for logger, (fields, forwarder) in self._configured.copy().items():
-            # The initializer or a call may have changed them too. Hiding their handlers keeps those from being closed.
+            # These values count instead of the script's, because the initializer or a call may have changed them.
             before[logger] = {name: getattr(logger, name) for name in fields}, logger.handlers[:]
-            if self._forwards:
+            if self._forwards:  # Hide this worker's own handlers, which `basicConfig(force=True)` would close.
                 logger.handlers = [each for each in logger.handlers if each is forwarder or each in self._of_imports]
         disabled_level, disabled = logging.root.manager.disable, {each for each in named_loggers() if each.disabled}
         self.is_guarding = False
@@ -92,8 +94,3 @@ class ScriptLoggers:
             added = [each for each in added if isinstance(each, sys.modules["logging"].NullHandler)]
         self._of_imports += added
         return [each for each in before if each in after or each not in self._of_imports] + added
-
-
-def named_loggers() -> list[Any]:
-    logging = sys.modules["logging"]
-    return [each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger)]
