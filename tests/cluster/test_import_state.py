@@ -10,11 +10,13 @@ from tests.cluster.running import script
         ("logging.getLogger().level", "", "logging.basicConfig(level=15)"),
         ("locale.setlocale(locale.LC_NUMERIC)", "", "locale.setlocale(locale.LC_NUMERIC, 'C.UTF-8')"),
         ("str(decimal.Decimal(1) / 3)", "decimal.getcontext().prec = 40", "decimal.getcontext().prec = 50"),
+        # The lock makes this a question about the machine, and the digits make it look like a time.
+        ("_thread.allocate_lock() and str(decimal.Decimal(1) / 3)", "", "decimal.getcontext().prec = 50"),
         ("csv.list_dialects()[-1]", "csv.register_dialect('first')", "csv.register_dialect('second')"),
     ],
 )
 def test_a_modules_constant_does_not_follow_a_setting_that_the_script_changes_later(tmp_path, query, before, after):
-    imports = "import csv, decimal, locale, logging"
+    imports = "import _thread, csv, decimal, locale, logging"
     (tmp_path / "lab.py").write_text(f"{imports}\nVALUE = {query}\ndef look(): return VALUE")
     text = f"""
         {imports}, tasksprint
@@ -24,7 +26,7 @@ def test_a_modules_constant_does_not_follow_a_setting_that_the_script_changes_la
         with tasksprint.Cluster.local(clients=1, slots=1) as cluster:
             for workers in (1, cluster):
                 with tasksprint.Executor(workers) as ex:
-                    print(ex.submit(lab.look).result() == lab.look() != {query})
+                    print(ex.submit(lab.look).result() == lab.look() != ({query}))
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True\nTrue\n", "")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pickle
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from importlib import import_module
 
@@ -24,8 +24,10 @@ class ImportState:
     It is created in this process and installed in the new one, which skips whatever it cannot load.
     """
 
-    def __init__(self, assigned_early: Mapping[str, Sequence[Route]]) -> None:
-        self._settings = {name: _pickled(settings.read(name)) for name in settings.MODULES & sys.modules.keys()}
+    def __init__(
+        self, assigned_early: Mapping[str, Sequence[Route]], libraries: Iterable[str] = settings.MODULES
+    ) -> None:
+        self._settings = {name: _pickled(settings.read(name)) for name in libraries if name in sys.modules}
         self._fields = {name: [(it, _pickled(value_at(it))) for it in each] for name, each in assigned_early.items()}
 
     def install(self) -> None:

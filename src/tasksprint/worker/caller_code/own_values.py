@@ -222,7 +222,8 @@ class OwnValues:
                 return True
             return self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
-        if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
+        may_be_time = is_asked and there is not None and not is_of_script and self._may_be_timestamp(field)
+        if may_be_time and not self._follows_from_state(field, present):
             # The fresh imports cannot show that a time in seconds varies if they run within the same second.
             return self._is_of_process(field, is_local=False)
         if there == present:
@@ -251,10 +252,16 @@ class OwnValues:
         """Return whether a text has the digits of a time, and no code or program of the script can explain it."""
         hints, own = self.records.hints, field.own
         has_digits = issubclass(type(own), str | PurePath) and sum(map(str.isdigit, str(own))) >= _TIME_DIGITS
-        if has_digits and type(field.other) is type(own):  # Two times in one format have the same length.
-            has_digits = len(os.path.basename(own)) == len(os.path.basename(field.other))
         is_exposed = len(field.route) > 1 and self.users.is_among(field.top_route, self.records.uses.exposed)
         return has_digits and not (is_exposed or self.changes.may_be_changed(field) or graph.REFUSED in hints.imported)
+
+    def _follows_from_state(self, field: Difference, present: int) -> bool:
+        """Return whether a value is different without the script's state. The last import rules out a clock."""
+
+        def is_same(**conditions: Any) -> bool:
+            return _field(self._imported(None, **conditions), field.route, field.step) == present
+
+        return is_same() and not is_same(has_state=False) and is_same(hash_seed=1)
 
     def _is_computed_path(self, value: Any) -> bool:
         """Return whether a value is an absolute path that no module spells out, and so is rarely valid elsewhere."""
@@ -345,15 +352,17 @@ class OwnValues:
             self.records.report(holder, step, reason, "Pass it with Executor(environment=...)")
         return True
 
-    def _imported(self, variables: Mapping[str, str] | None, hash_seed: int = 0) -> Fingerprints:
+    def _imported(
+        self, variables: Mapping[str, str] | None, hash_seed: int = 0, *, has_state: bool = True
+    ) -> Fingerprints:
         """Return the fields after a fresh import with these variables, or with None as in this process."""
         from tasksprint.worker.caller_code import fresh_import
 
         records, is_worker = self.records.snapshot.records, variables is None
-        if (key := (len(records), len(self._assigned_early), is_worker, hash_seed)) not in self._imports:
+        if (key := (len(records), len(self._assigned_early), is_worker, hash_seed, has_state)) not in self._imports:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
-            options["state"] = ImportState(self._assigned_early)
+            options["state"] = ImportState(self._assigned_early) if has_state else ImportState({}, libraries=())
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
 
