@@ -1,6 +1,7 @@
 """A script gives the same answer, however it is started."""
 
 import os
+import sys
 import textwrap
 
 import pytest
@@ -67,6 +68,8 @@ def test_a_child_of_multiprocessing_may_use_an_executor(tmp_path, method):
     "start", [IN_CHILD.format("spawn"), "atexit.register(main)", "threading.Thread(target=main_later).start()"]
 )
 def test_the_top_level_counts_after_it_has_ended(tmp_path, start):
+    if sys.version_info[:2] == (3, 12) and "spawn" not in start:
+        pytest.skip("Python 3.12 may refuse to start a thread or a process after the top level has ended")
     text = f"""
         import atexit, multiprocessing, sqlite3, string, threading
         from tasksprint import Pool
