@@ -49,6 +49,7 @@ def _preload(modules: tuple[str, ...]) -> None:
 
 
 def _open_standard_streams() -> None:
+    """Replace each closed standard stream by the null device, so that commands can use all three."""
     reserve_descriptors()
     for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         if getattr(sys, name) is None:

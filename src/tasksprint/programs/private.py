@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from fnmatch import fnmatch
 from pathlib import Path
 
-REGISTRY = "private"  # Its name in TASKSPRINT_HOME.
+REGISTRY = "private"  # The name of the registry's directory in TASKSPRINT_HOME.
 # Everything that TaskSprint creates in TASKSPRINT_HOME.
 HOME_ENTRIES = (
     "by-host", "client", "clusters", "coordinator", "coordinator-[0-9]*", "hosts", "kubernetes", "*link-key.pem*",
@@ -49,7 +49,7 @@ def remember(places: Path, private: Iterable[Path]) -> None:
 
 
 def forget(places: Path, private: Iterable[Path]) -> None:
-    """Remove deleted paths from the registry. Only a daemon with a sandbox calls `remembered`, which would do that."""
+    """Remove these paths from the registry. `remembered` removes deleted ones too, but only a sandbox calls it."""
     for path in private:
         with contextlib.suppress(OSError):
             _link(places, path).unlink()

@@ -154,8 +154,9 @@ class ScriptCode:
         return set(filter(may_be_user_module, found))
 
     def seeded_modules(self) -> set[str]:
-        """Return the user modules that are imported after a seed. In `sys.modules`, a module follows its imports."""
+        """Return the user modules that the script imports after a seed, and those that they import in turn."""
         order, direct = list(sys.modules), {module_of(name) for name, _ in self.imports}
+        # A module moves to the end of `sys.modules` when its import is complete, so its imports come just before it.
         earlier = (reversed(order[: order.index(name)]) for name in self._seeded.intersection(order))
         indirect = (it for each in earlier for it in takewhile(lambda name: name not in direct, each))
         return self._seeded.union(filter(may_be_user_module, indirect))

@@ -25,7 +25,7 @@ from tasksprint.worker.pickling import bytecode, given, layout
 if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
 
-    _StandardPool = object  # Its methods have other result types.
+    _StandardPool = object  # The standard class's methods have other result types, which a type checker would reject.
 else:
     _StandardPool = multiprocessing.pool.ThreadPool.__base__  # A script may have replaced the name `Pool` there.
 

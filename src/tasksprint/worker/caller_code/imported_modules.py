@@ -59,7 +59,7 @@ class ImportedModules:
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self.loggers = ScriptLoggers()
-        self._first_packages: frozenset[str] | None = None  # Those that the script had at its first call.
+        self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -93,11 +93,12 @@ class ImportedModules:
         return any(map(self._is_in_script, being_imported() - {ignored}))
 
     def _is_in_script(self, name: str) -> bool:
+        """Return whether the script may have imported a module. Of a library, only the package is known."""
         packages, top = self.imports.late.get(PACKAGES, ([], None))[1], name.partition(".")[0]
         may_have_package = packages is None or top in packages or top in sys.stdlib_module_names
         return name in self._code.modules or (may_have_package and is_library(name))
 
-    def _precedes_setup(self, name: str) -> bool:
+    def _precedes_first_call(self, name: str) -> bool:
         """Return whether the script imported a module before its first call, and this is not a reload of it."""
         has_package = name.partition(".")[0] in (self._first_packages or ())
         return has_package and self._is_in_script(name) and not _is_complete(name)
@@ -228,7 +229,7 @@ class ImportedModules:
     def _importing(self, name: str) -> Iterator[None]:
         is_outermost, late = not self._user_imports, self.imports.late.get(name)
         with ExitStack() as stack:
-            if self.loggers.is_guarding and self._precedes_setup(name):
+            if self.loggers.is_guarding and self._precedes_first_call(name):
                 stack.enter_context(self.loggers.kept())
             if name in self._code.modules:
                 stack.enter_context(self._working())

@@ -355,7 +355,10 @@ class OwnValues:
     def _imported(
         self, variables: Mapping[str, str] | None, hash_seed: int = 0, *, has_state: bool = True
     ) -> Fingerprints:
-        """Return the fields after a fresh import with these variables, or with None as in this process."""
+        """Return the fields after a fresh import with these variables, or with None as in this process.
+
+        With `has_state`, the import gets this process's settings and early assignments (see `ImportState`).
+        """
         from tasksprint.worker.caller_code import fresh_import
 
         records, is_worker = self.records.snapshot.records, variables is None

@@ -116,6 +116,7 @@ class ProcessData:
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
             is_hashed = any(self._varying(each) and self._hashed.is_workers(each) for each in members)
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
+            # A draw after the script's seed is the same in a process pool's workers, so it does not count as asking.
             is_seeded = is_drawn and top[0] in self._records.hints.seeded
             asks = () if is_seeded else map(self._queries.is_asked, members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
