@@ -86,6 +86,15 @@ def test_the_top_level_counts_after_it_has_ended(tmp_path, start):
     assert run(tmp_path, text, "script.py") == "changed False\n"
 
 
+def test_a_job_is_named_after_a_script_whose_top_level_has_ended(tmp_path):
+    text = """
+        import atexit
+        from tasksprint.executor.runtime.job import _script_name
+        atexit.register(lambda: print(_script_name()))
+    """
+    assert run(tmp_path, text, "script.py") == "script.py\n"
+
+
 def test_workers_get_the_interpreters_options_but_their_programs_do_not(tmp_path):
     text = """
         import os, subprocess, sys, tasksprint

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 
+from tasksprint.executor.caller_code.script_code import file_of
 from tasksprint.executor.runtime.backends import NODE, Backend, OpenBackend
 from tasksprint.executor.runtime.log_poller import LogPoller
 from tasksprint.executor.runtime.output_relay import OutputRelay
@@ -127,7 +128,7 @@ class ExecutorJob:
 def _script_name() -> str:
     """Return the file name of this process's script, or the name of the module that was given to `python -m`."""
     main = sys.modules.get("__main__")
-    path = getattr(main, "__file__", None)
+    path = main and file_of(main)
     if not isinstance(path, str) or path == "<stdin>":
         return INTERACTIVE
     module = getattr(getattr(main, "__spec__", None), "name", "__main__")
