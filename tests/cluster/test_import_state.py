@@ -1,5 +1,7 @@
 """What a module computes in its import is the same in a worker, although the script's state has changed since."""
 
+import textwrap
+
 import pytest
 from tests.cluster.running import script
 
@@ -52,12 +54,111 @@ def test_a_modules_constants_do_not_follow_a_global_that_the_script_changes_agai
     assert (done.stdout, done.stderr) == ("4 run number 2 3 True\n", "")
 
 
-@pytest.mark.parametrize("line", ["random.seed(1)", "def fix(number): random.seed(number)\nfix(1)"])
-def test_a_module_has_the_scripts_draws_if_it_is_imported_after_a_seed(tmp_path, line):
+SEEDS = {
+    "top level": "random.seed(1)\nimport lab",
+    "two calls deep": "def fix(number): random.seed(number)\ndef start(): fix(1)\nstart()\nimport lab",
+    "import in a function": "random.seed(1)\ndef load():\n global lab\n import lab\nload()",
+    "no seed": "import lab\nrandom.seed(1)",
+}
+
+
+@pytest.mark.parametrize("name", SEEDS)
+def test_a_module_has_the_scripts_draws_if_it_is_imported_after_a_seed(tmp_path, name):
     (tmp_path / "inner.py").write_text("import random\nDRAWN = random.random()")
     (tmp_path / "lab.py").write_text(
         "import inner, random\nDRAWN = random.random()\ndef look(): return inner.DRAWN, DRAWN"
     )
     call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result() == lab.look())"
-    done = script(tmp_path, f"import random, tasksprint\n{line}\nimport lab\n{call}")
+    done = script(tmp_path, f"import random, tasksprint\n{SEEDS[name]}\n{call}")
+    assert (done.stdout, done.stderr) == (f"{name != 'no seed'}\n", "")
+
+
+def test_a_seed_does_not_give_a_worker_the_scripts_process_id(tmp_path):
+    lab = "import os, random\nTAG = f'{os.getpid()} {random.random()}'\n"
+    (tmp_path / "lab.py").write_text(lab + "def look(): return int(TAG.split()[0]) == os.getpid()")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
+    done = script(tmp_path, f"import random, tasksprint\nrandom.seed(1)\nimport lab\n{call}")
     assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+@pytest.mark.warns
+def test_a_seeded_draw_that_stays_the_workers_causes_a_warning(tmp_path):
+    lab = "import functools, random\nDRAWN = random.random()\n@functools.cache\ndef twice(): return 2 * DRAWN\n"
+    (tmp_path / "lab.py").write_text(lab + "TOTAL = twice()\ndef look(): return twice() == TOTAL == 2 * DRAWN")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
+    done = script(tmp_path, f"import random, tasksprint\nrandom.seed(1)\nimport lab\n{call}")
+    assert (done.stdout, done.stderr.count("does not have the script's seed")) == ("True\n", 1)
+
+
+CONFIG = """
+SIZE, TABLE, READERS = 1, {"size": 1}, {}
+class Limits: size = 1
+def update(**values): globals().update(values)
+"""
+# An enumeration is not compared after the import. The import fails if it sees its own entry.
+LAB = """
+import config, enum, sys
+Size = enum.Enum("Size", {"CHOSEN": config.SIZE * config.TABLE["size"] * config.Limits.size}, module=__name__)
+if sys.argv[1] == "2" and Size.CHOSEN.value != 2: sys.exit("no size")
+if sys.argv[1] == "1": assert config.READERS.setdefault("lab", reader := lambda: 0) is reader
+else: config.READERS["lab"] = lambda: 0
+def look(): return Size.CHOSEN.value
+"""
+ORDERS = {
+    "through another module": ("config.SIZE = 2; import app", 2),
+    "method": ("config.TABLE.update(size=2); import app", 2),
+    "class": ("from config import Limits as Most; Most.size = 2; import app", 2),
+    "import in a function": ("config.SIZE = 2\ndef main(): import lab\nmain()", 2),
+    "computed import": ("config.SIZE = 2; importlib.import_module('la' + 'b')", 2),
+    "setter": ("config.update(SIZE=2); import app", 2),
+    "registry": ("config.READERS = {'script': 1}; import app", 1),
+    "setter before and after": ("config.update(OTHER=1); import app; config.update(SIZE=2)", 1),
+    "after a library's statement": ("sys.path.append('.'); import lab; config.SIZE = 2", 1),
+}
+
+
+@pytest.mark.parametrize("name", ORDERS)
+def test_an_import_sees_the_scripts_changes_only_if_it_fails_without_them(tmp_path, name):
+    for module, text in {"config": CONFIG, "lab": LAB, "app": "import lab"}.items():
+        (tmp_path / f"{module}.py").write_text(text)
+    lines, size = ORDERS[name]
+    calls = """
+for has_config in (False, True):
+    with tasksprint.Executor(1) as ex:
+        if has_config: ex.submit(lambda: config.SIZE).result()
+        print(ex.submit(sys.modules["lab"].look).result())
+"""
+    done = script(tmp_path, f"import config, importlib, sys, tasksprint\n{lines}{calls}", str(size))
+    assert (done.stdout, done.stderr) == (f"{size}\n{size}\n", "")
+
+
+def test_a_generated_constructor_has_the_scripts_defaults(tmp_path):
+    (tmp_path / "config.py").write_text("SIZE = 1")
+    (tmp_path / "other.py").write_text(
+        "import dataclasses as it\n@it.dataclass\nclass A: b: list = it.field(default_factory=list)"
+    )
+    lab = """
+        import config, dataclasses, os, pathlib, sys, typing
+        @dataclasses.dataclass(slots=True)
+        class Plan:
+            owner: int = os.getpid()
+            size: int = config.SIZE
+            rows: list = dataclasses.field(default_factory=list)
+            out: object = dataclasses.field(default=pathlib.Path(str(config.SIZE)), kw_only=True)
+        class Pair(typing.NamedTuple):
+            first: int = 0
+            second: int = config.SIZE
+        def look():
+            plan = Plan()
+            return plan.owner == os.getpid(), plan.size, plan.rows, plan.out, *Pair(), "other" in sys.modules
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(lab))
+    text = """
+        import config, other, tasksprint
+        config.SIZE = 2
+        import lab
+        config.SIZE = 3
+        with tasksprint.Executor(1) as ex: print(*ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True 2 [] 2 0 2 False\n", "")

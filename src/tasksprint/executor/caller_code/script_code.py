@@ -15,10 +15,10 @@ from collections.abc import Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
 from itertools import islice, takewhile
-from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores
+from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores, seeded_imports
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of, imported_code, read_source
 from tasksprint.executor.caller_code.library_objects import Place
 from tasksprint.executor.caller_code.module_uses import ModuleUses
@@ -27,8 +27,16 @@ from tasksprint.worker.caller_code.owners import Owner, route_to
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import CONTAINER_ITEMS, Route, global_at, length, objects_in
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
+from tasksprint.worker.pickling.layout import (
+    CONTAINER_ITEMS,
+    Route,
+    global_at,
+    has_identity,
+    length,
+    objects_in,
+    own_dict,
+)
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
@@ -51,7 +59,8 @@ class ScriptCode:
         self.pauses: set[range] = set()  # The runs of `imports` that other statements follow.
         # For each user module that the code imports after other statements, the names that those have used.
         self.used_before: dict[str, frozenset[str]] = {}
-        self._seeded: set[str] = set()  # The user modules that it imports after it has seeded a global generator.
+        # If those statements use only libraries, the module is listed here instead, with the libraries.
+        self.libraries_before: dict[str, list[str]] = {}
         self.uses = ModuleUses()
         self._is_assigned: dict[str, bool] = {}
         self._lazy: dict[Owner, set[Any]] = {}
@@ -117,9 +126,11 @@ class ScriptCode:
     def changed_among(self, ids: Set[int]) -> dict[int, bool]:
         return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
 
-    def _called(self, count: int) -> Iterator[Code]:
-        running = [Code(code, scope) for code, (scope, has_run) in self.own_codes.items() if has_run]
-        return islice(called_from(running), len(self.own_codes) + count)
+    def _called(self, limit: int) -> Iterator[Code]:
+        return islice(called_from(self._running()), len(self.own_codes) + limit)
+
+    def _running(self) -> list[Code]:
+        return [Code(code, scope) for code, (scope, has_run) in self.own_codes.items() if has_run]
 
     @cached_property
     def strings(self) -> set[str]:
@@ -154,15 +165,10 @@ class ScriptCode:
         return set(filter(may_be_user_module, found))
 
     def seeded_modules(self) -> set[str]:
-        """Return the user modules that the script imports after a seed, and those that they import in turn."""
-        order, direct = list(sys.modules), {module_of(name) for name, _ in self.imports}
-        # A module moves to the end of `sys.modules` when its import is complete, so its imports come just before it.
-        earlier = (reversed(order[: order.index(name)]) for name in self._seeded.intersection(order))
-        indirect = (it for each in earlier for it in takewhile(lambda name: name not in direct, each))
-        return self._seeded.union(filter(may_be_user_module, indirect))
+        return seeded_imports.find(self._running(), [Code(*each) for each in self.called])
 
     def _read(self, code: Code) -> None:
-        used, latest, start = set[str](), -1, len(self.imports)
+        used, variables, latest, start = set[str](), set[Any](), -1, len(self.imports)
         for effect in code.effects:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
@@ -173,24 +179,30 @@ class ScriptCode:
                 if (module := module_of(path[0])) in sys.modules and may_be_user_module(module):
                     position = list(sys.modules).index(module)
                     if used and position > latest:  # Otherwise an earlier import had loaded it.
-                        self.used_before[module] = frozenset(used)
-                        self._seeded.update([module] if _is_seeded_before(code, effect) else ())
+                        if None in (libraries := {_library_of(code, each) for each in variables}):
+                            self.used_before[module] = frozenset(used)
+                        else:
+                            self.libraries_before[module] = sorted(filter(None, libraries))
                     latest = max(latest, position)
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
+                variables.add(path[0])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
 
 
-def _is_seeded_before(code: Code, end: Effect) -> bool:
-    """Return whether an earlier statement, or a function that it calls, seeds the generator of `random` or numpy."""
-    calls = [(code, it) for it in takewhile(lambda it: it is not end, code.effects) if it.is_for_effect]
-    callees = [each for _, it in calls if (each := code.callee(it))]
-    calls += [(each, it) for each in callees for it in each.effects if it.is_for_effect]
-    seeding = {id(global_at(module, "seed")) for module in ("random", "numpy.random")}
-    return any(it.arguments and id(each.value_of(it.path)) in seeding for each, it in calls)
+def _library_of(code: Code, variable: Any) -> str | None:
+    """Return the library that a variable leads to, "" for a constant or a built-in, or None if it may be the user's."""
+    if (value := code.value_of((variable,))) is None:
+        is_builtin = variable in vars(builtins) and variable not in code.local_variables
+        return "" if is_builtin or not str(variable).isidentifier() else None
+    is_instance = not issubclass(type(value), type | ModuleType | FunctionType | BuiltinFunctionType)
+    if is_instance and has_identity(value := type(value)):
+        return None
+    home = str(own_dict(value).get("__name__") if issubclass(type(value), ModuleType) else value.__module__)
+    return home.partition(".")[0].lstrip("_") if is_library(home) else None
 
 
 def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:

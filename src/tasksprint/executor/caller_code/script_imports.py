@@ -18,7 +18,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code.imported_modules import FIRST, PACKAGES, Imports, install
+from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -72,6 +72,7 @@ class ScriptImports:
         direct = {module_of(name) for name, _ in script.imports}
         before = {name: [each for each in order[:at] if each in direct] for at, name in enumerate(order)}
         late = {name: (before[name], used) for name, used in script.used_before.items() if name in before}
+        late |= {KEPT + name: (each, frozenset()) for name, each in script.libraries_before.items() if name in before}
         # The modules that the script imported before a repeated one come first, because they must not see its effects.
         repeated = [
             (it, sorted(hosts)) for name, hosts in self._repeated.items() for it in [*before.get(name, ()), name]

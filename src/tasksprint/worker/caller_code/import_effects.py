@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -17,12 +17,14 @@ from tasksprint.worker.pickling.layout import MISSING, Step
 class ImportEffects:
     def __init__(self, counterparts: Counterparts, copy_of: Callable[[Any], Any]) -> None:
         self._own, self._copy_of = counterparts, copy_of
+        self.is_rewound = False
 
     @contextmanager
-    def undone(self, *, rewinds: bool) -> Iterator[None]:
+    def undone(self, *, rewinds: bool, kept: Collection[str]) -> Iterator[None]:
         """Undo what an import in the block does to the compared objects.
 
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
+        The objects of the `kept` packages are not rewound.
         """
         own = self._own
         values = {number: own.objects[number] for number in own.originals if number in own.objects}
@@ -33,6 +35,7 @@ class ImportEffects:
         leaves = [number for number, record in own.applied.items() if record.kind == graph.LEAF]
         restorers = list(map(self._restorer, leaves))
         rewound = [number for number in [*leaves, *values] if rewinds and number in own.rewinders]
+        rewound = [number for number in rewound if not kept or self._package_of(number) not in kept]
         # A library has a record for each global, and the earliest has seen none of the script's changes.
         for number in reversed(rewound):
             if number in known and id(values[number]) in changed:
@@ -41,9 +44,11 @@ class ImportEffects:
                 self._put_back(number, added | known[number])
             elif callable(rewind := own.rewinders[number]):
                 rewind()
+        was_rewound, self.is_rewound = self.is_rewound, self.is_rewound or rewinds
         try:
             yield
         finally:
+            self.is_rewound = was_rewound
             after = {number: layout.fields_again(value, before[number]) for number, value in values.items()}
             for number in rewound:
                 self.remember(number, after.get(number))
@@ -51,6 +56,10 @@ class ImportEffects:
                 restorer()
             for number in (it for it, fields in after.items() if fields is not before[it]):
                 self.restore(number, before[number])
+
+    def _package_of(self, number: int) -> str:
+        root = self._own.records[self._own.records.path(number)[0]]
+        return root.content[0].partition(".")[0].lstrip("_") if root.kind == graph.ROOT else ""
 
     def restore(self, number: int, before: dict[Step, Any]) -> None:
         """Give an object the fields that it had before an import."""

@@ -29,6 +29,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
 FIRST = "$first "  # The entry `FIRST + name` has the imports to repeat before the module of that name.
+KEPT = "$kept "  # The entry `KEPT + name` has the libraries that the script has used before that module's import.
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
 
@@ -62,6 +63,8 @@ class ImportedModules:
         self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
+        self._just_imported = ""
+        self._retried: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
@@ -84,6 +87,10 @@ class ImportedModules:
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
         has_work = bool(imports.repeated or roots or self.loggers.is_guarding)
         return is_listed or (has_work and not self._is_inside_import())
+
+    def _is_ready(self, name: str) -> bool:
+        """Return whether a module's code has run. Python learns that only after `_importing` has ended."""
+        return name in sys.modules and (name == self._just_imported or _is_complete(name))
 
     def _is_inside_import(self, ignored: str = "") -> bool:
         """Return whether this thread is repeating an import that the script has made.
@@ -132,13 +139,11 @@ class ImportedModules:
         if self._is_inside_import(just_imported):  # This is called again when that import ends.
             return
 
-        def is_ready(name: str) -> bool:
-            return name in sys.modules and (name == just_imported or _is_complete(name))
-
+        is_ready, self._just_imported = self._is_ready, just_imported
         with self._working():
             while len(sys.modules) != self._module_count:
                 self._module_count = len(sys.modules)
-                self._repeat_imports(is_ready)
+                self._repeat_imports()
                 for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):
@@ -178,15 +183,15 @@ class ImportedModules:
         finally:
             self._user_imports -= 1
 
-    def _repeat_imports(self, is_ready: Callable[[str], bool]) -> None:
+    def _repeat_imports(self) -> None:
         for name, hosts in self.imports.repeated:
             present = [host for host in hosts if host in sys.modules]
-            if name in self._repeated or name in sys.modules or not present or not all(map(is_ready, present)):
+            if name in self._repeated or name in sys.modules or not present or not all(map(self._is_ready, present)):
                 continue
             self._repeated.add(name)
             if self._import(name, rewinds=True) is None:
                 continue
-            for host in filter(is_ready, list(self._records.roots)):  # The import may rely on the script's changes.
+            for host in filter(self._is_ready, [*self._records.roots]):  # The import may need the script's changes.
                 self._state.compare(host)
             if error := self._import(name, rewinds=False):
                 notices.warn(
@@ -212,13 +217,16 @@ class ImportedModules:
             notices.warn(text)
 
     @contextmanager
-    def _keeping_state(self, *, rewinds: bool) -> Iterator[None]:
-        """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
+    def _keeping_state(self, *, rewinds: bool, kept: Sequence[str] = ()) -> Iterator[None]:
+        """Undo what the imports in the block do to the state that has been applied, which includes their effects.
+
+        With `rewinds`, the imports do not see the script's changes, except for those to the `kept` libraries.
+        """
         before = {name: settings.read_library(name) for name in self._settings}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
         chosen = self._of_initializer.union(self._records.hints.settings) if rewinds else set()
         of_process = {key: each for key, each in settings.changed().items() if key in chosen} if chosen else {}
-        with self._state.import_effects.undone(rewinds=rewinds):
+        with self._state.import_effects.undone(rewinds=rewinds, kept=kept):
             yield
         settings.apply(each for key, each in of_process.items() if key not in settings.changed())
         os.environ.update(variables)
@@ -234,13 +242,18 @@ class ImportedModules:
             if name in self._code.modules:
                 stack.enter_context(self._working())
                 if is_outermost:
-                    stack.enter_context(self._keeping_state(rewinds=late is None))
+                    kept = self.imports.late.get(KEPT + name, [()])[0]
+                    stack.enter_context(self._keeping_state(rewinds=late is None, kept=kept))
                     for each in self.imports.late.get(FIRST + name, [()])[0]:
                         with suppress(Exception, SystemExit):  # `_repeat_imports` tries again, and warns.
                             import_module(each)
             if late and name not in self._repeated:
                 self._prepare_late_import(name, *late)
-            yield
+            try:
+                yield
+            except (Exception, SystemExit):
+                if not self._succeeds_with_changes(name):
+                    raise
         if name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
         # The comparison waits for the user's other imports, which may still fill this module's registries.
@@ -257,6 +270,25 @@ class ImportedModules:
         for name in filter(_is_complete, changed):
             self._state.assign_early(name, changed[name])
         self._own_values.note_early(module, changed)
+
+    def _succeeds_with_changes(self, module: str) -> bool:
+        """Run a user module again with all of the script's changes to the others, since its import works there.
+
+        This is not the first try, because the module would then see its own effects and the script's later changes.
+        """
+        others = self._code.modules.keys() & self._records.roots.keys() if module in self._code.modules else ()
+        changed = {name: self._records.sent_globals(name) for name in sorted(others) if self._is_ready(name)}
+        if not changed or module in self._retried:
+            return False
+        self._retried.add(module)
+        with suppress(Exception, SystemExit):
+            for name, steps in changed.items():
+                self._state.assign_early(name, steps, is_retry=True)
+            self._own_values.note_early(module, changed)
+            failed: Any = sys.modules[module]
+            failed.__loader__.exec_module(failed)
+            return True
+        return False
 
 
 def _is_complete(name: str) -> bool:

@@ -61,9 +61,13 @@ class MachineQueries:
     """Reads only the statements from which a global is computed, because a package may be large.
 
     With `varies`, which says whether a global differs in each import, it finds the queries about the process instead.
+    A random draw is one of those only with `counts_draws`.
     """
 
-    def __init__(self, code: UserCode, varies: Callable[[Route], object] | None = None) -> None:
+    def __init__(
+        self, code: UserCode, varies: Callable[[Route], object] | None = None, *, counts_draws: bool = True
+    ) -> None:
+        self._counts_draws = counts_draws
         self._code, self._varies, self._queries = code, varies, _CLOCKS if varies else _QUERIES
         self._known: dict[Route, bool] = {}
 
@@ -123,7 +127,8 @@ class MachineQueries:
         # Release 0.4 keeps the result of `random.choice(...)`. It sends that of `choice(...)`, `secrets.choice(...)`
         # and `secrets.randbelow(...)`, and programs may rely on all workers having the same.
         if is_draw(function):
-            return isinstance(call.func, ast.Attribute) and _resolved(call.func.value, module, origins) is not secrets
+            holder = _resolved(call.func.value, module, origins) if isinstance(call.func, ast.Attribute) else secrets
+            return self._counts_draws and holder is not secrets
         if not _is_library_function(function) or function is secrets.randbelow:
             return False
         kinds = {_type_of(each, module, origins) for each in arguments}

@@ -62,6 +62,7 @@ class ModuleState:
         # The fields of each object as they were before the initializer, and later those that it has assigned.
         self._initialized: dict[int, dict[Step, Any]] = {}
         self._is_initializing = False
+        self._compared: set[int] = set()  # The roots whose comparison has ended. It may import other modules.
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -145,13 +146,14 @@ class ModuleState:
                 new = {it: self._chosen(holder, it, record.fields[it], own.get(it), is_first=False) for it in steps}
                 self._set(holder, own, {step: MISSING} | new, order=None if step in new else record.fields)
 
-    def assign_early(self, name: str, steps: set[Step]) -> None:
+    def assign_early(self, name: str, steps: set[Step], *, is_retry: bool = False) -> None:
         """Set some globals of a module for an import that is about to read them.
 
         The real comparison comes after that import, so this one leaves no trace in this object.
         """
         root = self._records.roots[name][0]
-        if root in self._applied:
+        lacks_changes = root not in self._compared or self.import_effects.is_rewound
+        if root in self._applied and not (is_retry and lacks_changes):
             return
         early = ModuleState(self._own_values)
         changes, record = self._records.changes, self._records[root]
@@ -219,6 +221,7 @@ class ModuleState:
                     self._own.bind(number, found)
         self._locate_files([root, *numbers])
         self._obtain(root)
+        self._compared.add(root)
 
     def _locate_files(self, numbers: list[int]) -> None:
         """Find the open files and databases that the script has moved, among the fields of these records' objects."""
@@ -527,7 +530,7 @@ class ModuleState:
         if not isinstance(step, str) or step in graph.SET_BY_PYTHON or isinstance(own, ModuleType):
             return True
         if graph.LISTS_ALL not in record.fields:
-            return step.startswith("_")
+            return step.startswith(("_", "$"))
         # Libraries add special names to classes, as `pickle` does with `__slotnames__`.
         is_special = record.kind != graph.ROOT and step.startswith("__")
         is_written = step in self._records.snapshot.intent.written

@@ -216,3 +216,6 @@ class Records:
         root = self.roots.get(module, [-1])[0]
         parts = {step: self.part(root, step) for step in self[root].fields if step in names} if root >= 0 else {}
         return {step for step, part in parts.items() if part is None or self[part].kind >= OBJECT}
+
+    def sent_globals(self, module: str) -> set[Step]:
+        return {step for step, item in self[self.roots[module][0]].fields.items() if item != KEEP}

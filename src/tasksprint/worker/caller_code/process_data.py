@@ -77,6 +77,7 @@ class ProcessData:
         self._differences: dict[Route, dict[Route, _Varying]] = {}
         self._groups: dict[Route, _Group] = {}
         self._queries, self._hashed = MachineQueries(self._code, self._varying), HashedData(changes, imported)
+        self._queries_without_draws = MachineQueries(self._code, self._varying, counts_draws=False)
         self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
 
     def keeps(self, field: Difference) -> bool:
@@ -116,9 +117,10 @@ class ProcessData:
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
             is_hashed = any(self._varying(each) and self._hashed.is_workers(each) for each in members)
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
-            # A draw after the script's seed is the same in a process pool's workers, so it does not count as asking.
-            is_seeded = is_drawn and top[0] in self._records.hints.seeded
-            asks = () if is_seeded else map(self._queries.is_asked, members)
+            # A draw after the script's seed is the same in a process pool's workers, so it does not count as asking,
+            # unless it has gone into something that cannot be sent.
+            is_seeded = is_drawn and top[0] in self._records.hints.seeded and not any(map(_has_hidden_state, used))
+            asks = map((self._queries_without_draws if is_seeded else self._queries).is_asked, members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
@@ -134,6 +136,10 @@ class ProcessData:
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
         is_tied = found.is_of_process and self._is_tied(found, copied)
+        is_seeded = found.is_drawn and top[0] in self._records.hints.seeded
+        if is_tied and is_seeded and not any(map(self._queries_without_draws.is_asked, group)):
+            reason = "their import does not have the script's seed, and a part of the result cannot be sent"
+            self._records.report(self._records.roots[str(top[0])][0], top[1], reason, "Seed in the module itself")
         for number in () if is_tied else self._records.oversized:
             if number not in self._records.changes and self._changes.users.route_of(number)[:2] in group:
                 self._records.report(number, None, "it differs in each import, and is too large to send")

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from inspect import CO_OPTIMIZED, getattr_static, signature
@@ -195,6 +195,21 @@ def called_from(starts: Iterable[Code]) -> Iterator[Code]:
             if (key := each.key) not in seen:
                 seen.add(key)
                 waiting.append(each)
+
+
+def in_order(
+    start: Code, block: list[Effect], entered: set[CodeType], followed: Container[CodeType] | None = None
+) -> Iterator[tuple[Code, Effect]]:
+    """Yield some effects, with those of the user's functions in place of their first calls."""
+    waiting = [(start, each) for each in reversed(block)]
+    while waiting:
+        code, each = waiting.pop()
+        callee = code.callee(each) if each.action in (effects.CALLS, effects.DROPS) else None
+        if callee is None or not is_user_scope(callee.scope):
+            yield code, each
+        elif callee.code not in entered and (followed is None or callee.code in followed):
+            entered.add(callee.code)
+            waiting += ((callee, it) for it in reversed(callee.effects))
 
 
 def by_parameter(code: CodeType, arguments: Sequence[_T], keywords: Sequence[str]) -> dict[str, _T]:

@@ -26,8 +26,8 @@ from tasksprint.worker.caller_code.resolved_paths import (
     Code,
     Instance,
     by_parameter,
+    in_order,
     is_output,
-    is_user_scope,
     needs_no_argument,
     objects_on,
 )
@@ -74,11 +74,11 @@ class Block(NamedTuple):
         return [each for each in self.steps() if _changed_by(*each, flag)[0] >= first]
 
     def steps(self) -> Iterator[tuple[Code, Effect]]:
-        return _steps(self.function, self.effects, {self.function.code})
+        return in_order(self.function, self.effects, {self.function.code})
 
     def may_overrule(self, other: Code) -> bool:
         """Return whether the block may replace an entry that other code has made in a registry."""
-        entries = _entries(_steps(other, other.effects, {self.function.code}))
+        entries = _entries(in_order(other, other.effects, {self.function.code}))
         return bool(entries and entries & _entries(self.steps()))
 
 
@@ -267,7 +267,7 @@ class SetupFlags:
             in_tests = (each for each in code.effects if each.lines.start in tests)
             for line in {each.lines.start for each in in_tests if flag.is_read_by(code, each)}:
                 block = Block(code, effects.guarded_at(code.code, line), {}, {code.code})
-                for kind, target in (_changed_by(*each, flag) for each in _steps(code, block.effects, block.entered)):
+                for kind, target in (_changed_by(*each, flag) for each in in_order(code, block.effects, block.entered)):
                     block.changes.setdefault(kind, set()).add(target)
                 if block.changes.keys() & {_FLAG, _DATA}:
                     yield block
@@ -292,17 +292,6 @@ def _reads_early(code: Code, flag: Flag, blocks: list[Block]) -> bool:
             return True
         is_conditional |= each.action == TESTS
     return False
-
-
-def _steps(code: Code, block: list[Effect], entered: set[CodeType]) -> Iterator[tuple[Code, Effect]]:
-    """Yield some effects, with those of the user's functions in place of their calls."""
-    for each in block:
-        callee = code.callee(each) if each.action in (CALLS, DROPS) else None
-        if callee is None or not is_user_scope(callee.scope):
-            yield code, each
-        elif callee.code not in entered:
-            entered.add(callee.code)
-            yield from _steps(callee, callee.effects, entered)
 
 
 def _entries(steps: Iterable[tuple[Code, Effect]]) -> set[Any]:

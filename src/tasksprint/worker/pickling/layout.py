@@ -38,6 +38,7 @@ SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 STARTED_GENERATOR = "started generator"  # The `signature` of a generator that has yielded an item.
 _REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
+_DEFAULT = "$default "  # The start of the step to a default of a class's generated constructor.
 MISSING: Any = object()
 GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
@@ -176,6 +177,10 @@ def fields_of(value: Any) -> dict[Step, Any]:
     if issubclass(kind, ABCMeta):
         registered = filter(None, (each() for each in abc._get_dump(value)[0]))  # type: ignore[attr-defined]
         found |= {_REGISTERED + signature(each): each for each in sorted(registered, key=signature)}
+    if issubclass(kind, type) and (constructor := _generated_constructor(found)):
+        defaults = {**_positional_defaults(constructor), **(constructor.__kwdefaults__ or {})}.items()
+        # The marker of a `default_factory` belongs to `dataclasses`, and not to the first module that has it.
+        found |= {_DEFAULT + name: each for name, each in defaults if type(each).__module__ != "dataclasses"}
     if kind is FunctionType:
         found |= {name: getattr(value, name) for name in _FUNCTION_ATTRIBUTES}
         found.update(enumerate(value.__closure__ or ()))
@@ -197,6 +202,27 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif kind is partial:
         found.update(enumerate([value.func, value.args, value.keywords]))
     return found
+
+
+def _generated_constructor(attributes: Mapping[Any, Any]) -> FunctionType | None:
+    """Return the constructor among a class's attributes if `dataclass`, `NamedTuple` or attrs has generated it."""
+    found = attributes.get("__init__", attributes.get("__new__"))
+    found = found.__func__ if type(found) is staticmethod else found
+    return found if type(found) is FunctionType and found.__code__.co_filename.startswith("<") else None
+
+
+def _positional_defaults(function: FunctionType) -> dict[str, Any]:
+    code, defaults = function.__code__, function.__defaults__ or ()
+    return dict(zip(code.co_varnames[code.co_argcount - len(defaults) :], defaults, strict=False))
+
+
+def _set_default(kind: type, name: str, new: Any) -> None:
+    if new is MISSING or not (function := _generated_constructor(own_dict(kind))):
+        return
+    if name in (positional := _positional_defaults(function)):
+        function.__defaults__ = tuple((positional | {name: new}).values())
+    elif function.__kwdefaults__ and name in function.__kwdefaults__:
+        function.__kwdefaults__[name] = new
 
 
 def fields_again(value: Any, earlier: dict[Step, Any]) -> dict[Step, Any]:
@@ -226,6 +252,8 @@ def set_field(value: Any, step: Step, new: Any) -> None:
     if isinstance(step, str) and step.startswith(_REGISTERED):
         if new is not MISSING:
             value.register(new)
+    elif isinstance(step, str) and step.startswith(_DEFAULT):
+        _set_default(value, step.removeprefix(_DEFAULT), new)
     elif isinstance(step, tuple):
         _set_key(_dict_base(kind), value, step[0], new)
     elif kind is threading.local:
@@ -297,7 +325,7 @@ def new_empty(kind: type) -> Any:
 
 def step_text(step: Step) -> str:
     if isinstance(step, str):
-        return "" if step in ("cell_contents", CONTENTS) else f".{step}"
+        return "" if step in ("cell_contents", CONTENTS) else f".{step.removeprefix(_DEFAULT)}"
     return f"[{step[0]!r:.40}]" if isinstance(step, tuple) else f"[{step}]"
 
 
