@@ -71,3 +71,11 @@ def test_the_manual_page_has_all_commands_and_options():
             assert not isinstance(parameter, click.Option) or parameter.hidden or parameter.opts[0] in text
     assert "TASKSPRINT_COORDINATORS" in text
     assert "\n.tasksprint" not in text  # In roff, a line that starts with a dot is a command.
+
+
+def test_a_user_without_a_home_directory_is_told_to_set_one(monkeypatch):
+    for name in ("HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    with pytest.raises(completion.Failure, match="set HOME"):
+        completion.completion.main(["fish", "--install"], standalone_mode=False)

@@ -49,6 +49,8 @@ def completion(shell: str | None, install: bool) -> None:
             click.echo(message)
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from None
+    except RuntimeError:  # `expanduser` raises this for a user without an account.
+        raise Failure("cannot find your home directory: set HOME") from None
 
 
 def script(shell: str) -> str:
