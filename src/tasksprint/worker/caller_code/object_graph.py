@@ -35,9 +35,10 @@ KEEP = [-1]
 LISTS_ALL = "__doc__"
 # The interpreter and the import system give these to modules and classes. They describe a definition or a process.
 SET_BY_PYTHON = frozenset([
-    "__annotations__", "__builtins__", "__cached__", "__conditional_annotations__", "__doc__", "__file__",
-    "__firstlineno__", "__loader__", "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__",
-    "__spec__", "__static_attributes__", "__warningregistry__",
+    "__annotate__", "__annotate_func__", "__annotations__", "__annotations_cache__", "__builtins__", "__cached__",
+    "__classdictcell__", "__conditional_annotations__", "__doc__", "__file__", "__firstlineno__", "__loader__",
+    "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__", "__spec__",
+    "__static_attributes__", "__warningregistry__",
 ])  # fmt: skip
 DYNAMIC_ACCESS = frozenset(["setattr", "vars", "__dict__"])  # Through these, code can assign any attribute.
 ANY = ""  # The signature for which any object can stand.
