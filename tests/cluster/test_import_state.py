@@ -58,7 +58,8 @@ SEEDS = {
     "top level": "random.seed(1)\nimport lab",
     "two calls deep": "def fix(number): random.seed(number)\ndef start(): fix(1)\nstart()\nimport lab",
     "import in a function": "random.seed(1)\ndef load():\n global lab\n import lab\nload()",
-    "no seed": "import lab\nrandom.seed(1)",
+    "later seed": "import lab\nrandom.seed(1)",
+    "other generator": "import numpy\nnumpy.random.seed(1)\nimport lab",
 }
 
 
@@ -66,11 +67,12 @@ SEEDS = {
 def test_a_module_has_the_scripts_draws_if_it_is_imported_after_a_seed(tmp_path, name):
     (tmp_path / "inner.py").write_text("import random\nDRAWN = random.random()")
     (tmp_path / "lab.py").write_text(
-        "import inner, random\nDRAWN = random.random()\ndef look(): return inner.DRAWN, DRAWN"
+        "import enum, inner, random\nclass Scale(enum.IntEnum): HIGH = 9\nDRAWN = random.random() * Scale.HIGH\n"
+        "def look(): return inner.DRAWN, DRAWN"
     )
     call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result() == lab.look())"
     done = script(tmp_path, f"import random, tasksprint\n{SEEDS[name]}\n{call}")
-    assert (done.stdout, done.stderr) == (f"{name != 'no seed'}\n", "")
+    assert (done.stdout, done.stderr) == (f"{name not in ('later seed', 'other generator')}\n", "")
 
 
 def test_a_seed_does_not_give_a_worker_the_scripts_process_id(tmp_path):
@@ -81,13 +83,21 @@ def test_a_seed_does_not_give_a_worker_the_scripts_process_id(tmp_path):
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
+HIDING_PLACES = {
+    "cache": "@functools.cache\ndef kept(): return DRAWN\nFIRST = kept()",
+    "enumeration": "class Kind(enum.Enum): A = DRAWN\ndef kept(): return Kind.A.value",
+    "file": "LOG = open(str(DRAWN), 'a')\ndef kept(): return float(LOG.name)",
+}
+
+
 @pytest.mark.warns
-def test_a_seeded_draw_that_stays_the_workers_causes_a_warning(tmp_path):
-    lab = "import functools, random\nDRAWN = random.random()\n@functools.cache\ndef twice(): return 2 * DRAWN\n"
-    (tmp_path / "lab.py").write_text(lab + "TOTAL = twice()\ndef look(): return twice() == TOTAL == 2 * DRAWN")
+@pytest.mark.parametrize("place", HIDING_PLACES)
+def test_a_seeded_draw_that_stays_the_workers_causes_a_warning(tmp_path, place):
+    lab = f"import enum, functools, random\nDRAWN = random.random()\n{HIDING_PLACES[place]}\n"
+    (tmp_path / "lab.py").write_text(lab + "def look(): return kept() == DRAWN")
     call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
     done = script(tmp_path, f"import random, tasksprint\nrandom.seed(1)\nimport lab\n{call}")
-    assert (done.stdout, done.stderr.count("does not have the script's seed")) == ("True\n", 1)
+    assert (done.stdout, done.stderr.count("their import has no seed")) == ("True\n", 1)
 
 
 CONFIG = """
@@ -130,6 +140,37 @@ for has_config in (False, True):
 """
     done = script(tmp_path, f"import config, importlib, sys, tasksprint\n{lines}{calls}", str(size))
     assert (done.stdout, done.stderr) == (f"{size}\n{size}\n", "")
+
+
+def test_a_library_can_lead_to_a_users_module_before_an_import(tmp_path):
+    (tmp_path / "config.py").write_text(CONFIG)
+    (tmp_path / "lab.py").write_text(LAB)
+    text = """
+        import config, sys, tasksprint
+        sys.modules["config"].SIZE = 3
+        import lab
+        with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())
+    """
+    assert script(tmp_path, text, "3").stdout == "3\n"
+
+
+def test_an_import_that_fails_gets_the_scripts_changes_to_a_library(tmp_path):
+    lab = "import numpy\nfrom base import Base\nclass Only(Base): kind = None\nOnly.kind = numpy.float\n"
+    (tmp_path / "lab.py").write_text(lab + "def look(): return [each.kind(1) for each in Base.__subclasses__()]")
+    (tmp_path / "base.py").write_text("class Base: pass")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
+    done = script(tmp_path, f"import numpy, tasksprint\nnumpy.float = float\nimport lab\n{call}")
+    assert (done.stdout, done.stderr) == ("[1.0]\n", "")
+
+
+def test_an_optional_import_that_has_failed_in_the_script_fails_in_a_worker(tmp_path):
+    (tmp_path / "config.py").write_text("SIZE = 0")
+    (tmp_path / "fast.py").write_text("import config\nif not config.SIZE: raise ImportError")
+    lab = "import enum\ntry: import fast as _; del _; way = 'fast'\nexcept ImportError: way = 'slow'\n"
+    (tmp_path / "lab.py").write_text(lab + "class Way(enum.Enum): A = way\ndef look(): return Way.A.value")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.look).result())"
+    done = script(tmp_path, f"import config, lab, tasksprint\nconfig.SIZE = 1\n__import__('fast')\n{call}")
+    assert (done.stdout, done.stderr) == ("slow\n", "")
 
 
 def test_a_generated_constructor_has_the_scripts_defaults(tmp_path):

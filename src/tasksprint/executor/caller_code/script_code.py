@@ -164,11 +164,12 @@ class ScriptCode:
         )
         return set(filter(may_be_user_module, found))
 
-    def seeded_modules(self) -> set[str]:
-        return seeded_imports.find(self._running(), [Code(*each) for each in self.called])
+    def seeded_modules(self) -> dict[str, set[str]]:
+        running, called = self._running(), [Code(*each) for each in self.called]
+        return {it.partition(".")[0]: seeded_imports.find(running, called, it) for it in ("random", "numpy.random")}
 
     def _read(self, code: Code) -> None:
-        used, variables, latest, start = set[str](), set[Any](), -1, len(self.imports)
+        used, paths, latest, start = set[str](), set[effects.Path](), -1, len(self.imports)
         for effect in code.effects:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
@@ -179,7 +180,7 @@ class ScriptCode:
                 if (module := module_of(path[0])) in sys.modules and may_be_user_module(module):
                     position = list(sys.modules).index(module)
                     if used and position > latest:  # Otherwise an earlier import had loaded it.
-                        if None in (libraries := {_library_of(code, each) for each in variables}):
+                        if None in (libraries := {_library_of(code, each) for each in paths}):
                             self.used_before[module] = frozenset(used)
                         else:
                             self.libraries_before[module] = sorted(filter(None, libraries))
@@ -187,14 +188,17 @@ class ScriptCode:
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
-                variables.add(path[0])
+                paths.add(path if action in (ASSIGNS, effects.DROPS) else path[:1])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
 
 
-def _library_of(code: Code, variable: Any) -> str | None:
-    """Return the library that a variable leads to, "" for a constant or a built-in, or None if it may be the user's."""
+def _library_of(code: Code, path: effects.Path) -> str | None:
+    """Return the library that a path leads to, "" for a constant or a built-in, or None if it may be the user's."""
+    variable, *steps = path
+    if any(type(each) is tuple or each == effects.RESULT for each in steps[:-1]):  # As in `sys.modules[name].a = 1`.
+        return None
     if (value := code.value_of((variable,))) is None:
         is_builtin = variable in vars(builtins) and variable not in code.local_variables
         return "" if is_builtin or not str(variable).isidentifier() else None

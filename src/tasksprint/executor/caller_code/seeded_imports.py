@@ -13,15 +13,20 @@ from tasksprint.worker.pickling.layout import global_at
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 
-def find(running: Sequence[Code], called: Collection[Code]) -> set[str]:
-    """`called` has the running code, and the user's functions that it calls."""
-    if not any(_is_seed(code, each) for code in called for each in code.effects):
+def find(running: Sequence[Code], called: Collection[Code], generator: str) -> set[str]:
+    """Look for a call of `seed` from the module `generator`. `called` has the running code and what it calls."""
+    seed = global_at(generator, "seed")
+
+    def is_seed(code: Code, call: Effect) -> bool:
+        return call.is_for_effect and bool(call.arguments) and code.value_of(call.path) is seed
+
+    if not any(is_seed(code, each) for code in called for each in code.effects):
         return set()
     # A module moves to the end of `sys.modules` when its import is complete, so its imports come just before it.
     modules = list(filter(may_be_user_module, list(sys.modules)))
     ends, start, end, is_seeded = dict(zip(modules, count(1))), 0, 0, False
     for code, effect in _steps(running, {each.code for each in called}):
-        is_seeded = is_seeded or _is_seed(code, effect)
+        is_seeded = is_seeded or is_seed(code, effect)
         for name in accumulate(effect.path[0].split("."), "{}.{}".format) if effect.action == IMPORTS else ():
             end = max(end, ends.get(name, 0))
         if not is_seeded:  # The module of this code counts too, because a test runner may have imported it.
@@ -36,8 +41,3 @@ def _steps(running: Sequence[Code], followed: set[CodeType]) -> Iterator[tuple[C
     for code in (it for it in (*tops, *reversed(running)) if it.code not in entered):
         entered.add(code.code)
         yield from in_order(code, code.effects, entered, followed)
-
-
-def _is_seed(code: Code, call: Effect) -> bool:
-    seeds = (global_at(module, "seed") for module in ("random", "numpy.random"))
-    return call.is_for_effect and bool(call.arguments) and any(code.value_of(call.path) is each for each in seeds)

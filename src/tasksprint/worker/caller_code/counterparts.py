@@ -50,6 +50,13 @@ class Counterparts:
             number = record.parent
         return record.kind == graph.ROOT or record.parent in self.objects
 
+    def has_changes(self) -> bool:
+        """Return whether an object is no longer as the imports have left it. A leaf has a rewinder only then."""
+        return any(
+            not isinstance(fields, dict) or layout.fields_again(self.objects[number], fields) is not fields
+            for number, fields in self.rewinders.items()
+        )
+
     def still_has(self, holder: int, step: Step, value: Any) -> bool:
         """Return whether no call has replaced the value of a field, which may also be its key."""
         found = layout.follow(self.objects.get(holder), [step])

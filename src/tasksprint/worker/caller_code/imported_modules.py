@@ -7,6 +7,7 @@ left alone.
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import sys
@@ -64,7 +65,6 @@ class ImportedModules:
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
         self._just_imported = ""
-        self._retried: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
@@ -272,22 +272,22 @@ class ImportedModules:
         self._own_values.note_early(module, changed)
 
     def _succeeds_with_changes(self, module: str) -> bool:
-        """Run a user module again with all of the script's changes to the others, since its import works there.
+        """Run a user module again with all of the script's changes to other modules, since its import works there.
 
         This is not the first try, because the module would then see its own effects and the script's later changes.
         """
-        others = self._code.modules.keys() & self._records.roots.keys() if module in self._code.modules else ()
-        changed = {name: self._records.sent_globals(name) for name in sorted(others) if self._is_ready(name)}
-        if not changed or module in self._retried:
+        # An importing module may have caught the same error in the script. If not, it is the one to run again.
+        importers = (being_imported() & self._code.modules.keys()) - {module, self._just_imported}
+        if importers or module not in self._code.modules:
             return False
-        self._retried.add(module)
+        sent = {name: self._records.sent_globals(name) for name in filter(self._is_ready, self._records.roots)}
         with suppress(Exception, SystemExit):
-            for name, steps in changed.items():
-                self._state.assign_early(name, steps, is_retry=True)
-            self._own_values.note_early(module, changed)
-            failed: Any = sys.modules[module]
-            failed.__loader__.exec_module(failed)
-            return True
+            if changed := [name for name in sent if self._state.assign_early(name, sent[name], is_retry=True)]:
+                self._own_values.note_early(module, {it: sent[it] for it in changed if it in self._code.modules})
+                failed: Any = sys.modules[module]
+                failed.__loader__.exec_module(failed)
+                gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
+                return True
         return False
 
 

@@ -146,15 +146,15 @@ class ModuleState:
                 new = {it: self._chosen(holder, it, record.fields[it], own.get(it), is_first=False) for it in steps}
                 self._set(holder, own, {step: MISSING} | new, order=None if step in new else record.fields)
 
-    def assign_early(self, name: str, steps: set[Step], *, is_retry: bool = False) -> None:
-        """Set some globals of a module for an import that is about to read them.
+    def assign_early(self, name: str, steps: set[Step], *, is_retry: bool = False) -> bool:
+        """Set some globals of a module for an import that is about to read them. Return whether any has changed.
 
         The real comparison comes after that import, so this one leaves no trace in this object.
         """
         root = self._records.roots[name][0]
         lacks_changes = root not in self._compared or self.import_effects.is_rewound
         if root in self._applied and not (is_retry and lacks_changes):
-            return
+            return False
         early = ModuleState(self._own_values)
         changes, record = self._records.changes, self._records[root]
         early.look_for(sorted(self._records.snapshot.records))
@@ -165,6 +165,7 @@ class ModuleState:
             early.compare(name)
         finally:
             self._records.changes, self._records.is_muted = changes, False
+        return early._own.has_changes()
 
     def import_owner(self, number: int) -> None:
         """Import the module that owns an object, if that is possible."""

@@ -117,7 +117,7 @@ class Hints(NamedTuple):
     rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
-    seeded: Collection[str] = ()  # The modules that it imports after it has seeded a global generator.
+    seeded: Mapping[str, Collection[str]] = {}  # For "random" and "numpy", the modules that it imports after a seed.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
@@ -219,4 +219,5 @@ class Records:
         return {step for step, part in parts.items() if part is None or self[part].kind >= OBJECT}
 
     def sent_globals(self, module: str) -> set[Step]:
+        """Return the names in a module's first record that are not left alone."""
         return {step for step, item in self[self.roots[module][0]].fields.items() if item != KEEP}

@@ -17,6 +17,7 @@ script's if that is possible without sharing a unique name. Otherwise the user g
 from __future__ import annotations
 
 import sys
+from abc import ABCMeta
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import takewhile
@@ -119,7 +120,7 @@ class ProcessData:
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
             # A draw after the script's seed is the same in a process pool's workers, so it does not count as asking,
             # unless it has gone into something that cannot be sent.
-            is_seeded = is_drawn and top[0] in self._records.hints.seeded and not any(map(_has_hidden_state, used))
+            is_seeded = self._is_seeded(top, used) and not _may_hide_draws(links)
             asks = map((self._queries_without_draws if is_seeded else self._queries).is_asked, members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
@@ -136,9 +137,9 @@ class ProcessData:
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
         is_tied = found.is_of_process and self._is_tied(found, copied)
-        is_seeded = found.is_drawn and top[0] in self._records.hints.seeded
-        if is_tied and is_seeded and not any(map(self._queries_without_draws.is_asked, group)):
-            reason = "their import does not have the script's seed, and a part of the result cannot be sent"
+        lacks_seed = found.is_of_process and self._is_seeded(top, used) and _may_hide_draws(links)
+        if lacks_seed and not any(map(self._queries_without_draws.is_asked, group)):
+            is_tied, reason = True, "their import has no seed, and a value that is made from it cannot be sent"
             self._records.report(self._records.roots[str(top[0])][0], top[1], reason, "Seed in the module itself")
         for number in () if is_tied else self._records.oversized:
             if number not in self._records.changes and self._changes.users.route_of(number)[:2] in group:
@@ -153,6 +154,12 @@ class ProcessData:
             remedy = f"Pass it as an argument to the functions that must agree, or use {module}.{name} everywhere"
             self._records.report(self._records.roots[str(module)][0], name, reason, remedy)
         return is_tied
+
+    def _is_seeded(self, top: Route, used: set[Route]) -> bool:
+        """Return whether a global's statements draw, and only from generators that the script has seeded before."""
+        draws = (getattr(each, "__self__", each) for each in map(_value, used) if is_draw(each))
+        homes = {it.__name__ if type(it) is ModuleType else type(it).__module__ for it in draws}
+        return bool(homes) and all(top[0] in self._records.hints.seeded.get(it.split(".")[0], ()) for it in homes)
 
     def _is_tied(self, group: _Group, copied: set[Route]) -> bool:
         """Return whether a group has a part that the script's version cannot replace."""
@@ -232,6 +239,14 @@ def _value(top: Route) -> Any:
 
 def _is_draw(top: Route) -> bool:
     return is_draw(_value(top))
+
+
+def _may_hide_draws(links: list[statements.Link]) -> bool:
+    """Return whether statements may put a value where it is not compared, as in an enumeration or a file's path."""
+    results = [_value(it) for each in links for it in each.results]
+    has_metaclass = any(issubclass(it, type) and it not in (type, ABCMeta) for it in map(type, results))
+    has_state = any(_has_hidden_state(it) for each in links for it in each.used)
+    return has_metaclass or has_state or any(map(transient.file_of, results))
 
 
 def _has_hidden_state(top: Route) -> bool:
