@@ -142,6 +142,22 @@ for has_config in (False, True):
     assert (done.stdout, done.stderr) == (f"{size}\n{size}\n", "")
 
 
+def test_an_import_after_statements_that_use_only_libraries_does_not_see_a_later_change(tmp_path):
+    (tmp_path / "config.py").write_text(CONFIG)
+    lab = "import config, enum\nclass Size(enum.Enum): CHOSEN = config.SIZE\ndef look(): return Size.CHOSEN.value"
+    (tmp_path / "lab.py").write_text(lab)
+    text = """
+        import pathlib, sys, tasksprint
+        ROOT = pathlib.Path(__file__).parent
+        sys.path.insert(0, str(ROOT))
+        import config, lab
+        config.SIZE = 2
+        with tasksprint.Executor(1) as ex: print(ex.submit(lambda: config.SIZE).result(), ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2 1\n", "")
+
+
 def test_a_library_can_lead_to_a_users_module_before_an_import(tmp_path):
     (tmp_path / "config.py").write_text(CONFIG)
     (tmp_path / "lab.py").write_text(LAB)
