@@ -202,11 +202,12 @@ def _library_of(code: Code, path: effects.Path) -> str | None:
     if (value := code.value_of((variable,))) is None:
         is_builtin = variable in vars(builtins) and variable not in code.local_variables
         return "" if is_builtin or not str(variable).isidentifier() else None
-    is_instance = not issubclass(type(value), type | ModuleType | FunctionType | BuiltinFunctionType)
-    if is_instance and has_identity(value := type(value)):
-        return None
+    if not issubclass(type(value), type | ModuleType | FunctionType | BuiltinFunctionType):
+        if has_identity(type(value)):  # A module of the user's may hold the same object.
+            return None
+        value = type(value)
     home = str(own_dict(value).get("__name__") if issubclass(type(value), ModuleType) else value.__module__)
-    return home.partition(".")[0].lstrip("_") if is_library(home) else None
+    return home.partition(".")[0].lstrip("_") if is_library(home) else None  # `csv` has its functions from `_csv`.
 
 
 def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:

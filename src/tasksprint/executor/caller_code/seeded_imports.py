@@ -9,18 +9,21 @@ from types import CodeType
 
 from tasksprint.worker.caller_code.resolved_paths import Code, in_order
 from tasksprint.worker.pickling.effects import IMPORTS, Effect
-from tasksprint.worker.pickling.layout import global_at
+from tasksprint.worker.pickling.layout import MISSING, global_at
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 
 def find(running: Sequence[Code], called: Collection[Code], generator: str) -> set[str]:
-    """Look for a call of `seed` from the module `generator`. `called` has the running code and what it calls."""
+    """Return the modules that are imported after a call of `seed` from the module named `generator`.
+
+    `called` has the running code, and the user's functions that it calls.
+    """
     seed = global_at(generator, "seed")
 
     def is_seed(code: Code, call: Effect) -> bool:
         return call.is_for_effect and bool(call.arguments) and code.value_of(call.path) is seed
 
-    if not any(is_seed(code, each) for code in called for each in code.effects):
+    if seed is MISSING or not any(is_seed(code, each) for code in called for each in code.effects):
         return set()
     # A module moves to the end of `sys.modules` when its import is complete, so its imports come just before it.
     modules = list(filter(may_be_user_module, list(sys.modules)))

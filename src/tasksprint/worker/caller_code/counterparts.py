@@ -51,7 +51,8 @@ class Counterparts:
         return record.kind == graph.ROOT or record.parent in self.objects
 
     def has_changes(self) -> bool:
-        """Return whether an object is no longer as the imports have left it. A leaf has a rewinder only then."""
+        """Return whether any object is no longer as the imports have left it."""
+        # A leaf gets a rewinder only when it is changed, and that rewinder is not a dict.
         return any(
             not isinstance(fields, dict) or layout.fields_again(self.objects[number], fields) is not fields
             for number, fields in self.rewinders.items()

@@ -17,7 +17,7 @@ from tasksprint.worker.pickling.layout import MISSING, Step
 class ImportEffects:
     def __init__(self, counterparts: Counterparts, copy_of: Callable[[Any], Any]) -> None:
         self._own, self._copy_of = counterparts, copy_of
-        self.is_rewound = False
+        self.is_rewound = False  # Whether a block of `undone` with `rewinds` is running.
 
     @contextmanager
     def undone(self, *, rewinds: bool, kept: Collection[str]) -> Iterator[None]:

@@ -64,7 +64,7 @@ class ImportedModules:
         self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
         self._repeated: set[str] = set()
-        self._just_imported = ""
+        self._just_imported = ""  # The module whose import has started the latest `catch_up`.
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
@@ -89,7 +89,7 @@ class ImportedModules:
         return is_listed or (has_work and not self._is_inside_import())
 
     def _is_ready(self, name: str) -> bool:
-        """Return whether a module's code has run. Python learns that only after `_importing` has ended."""
+        """Return whether a module's code has run. Its import counts as complete only after `_importing` ends."""
         return name in sys.modules and (name == self._just_imported or _is_complete(name))
 
     def _is_inside_import(self, ignored: str = "") -> bool:
@@ -272,11 +272,11 @@ class ImportedModules:
         self._own_values.note_early(module, changed)
 
     def _succeeds_with_changes(self, module: str) -> bool:
-        """Run a user module again with all of the script's changes to other modules, since its import works there.
+        """Run a module whose import has failed again, with the script's changes. Return whether that succeeds.
 
-        This is not the first try, because the module would then see its own effects and the script's later changes.
+        The first try goes without them, because they include the module's own effects and the script's later changes.
         """
-        # An importing module may have caught the same error in the script. If not, it is the one to run again.
+        # Only the outermost import is retried, because an importing module may have caught this error in the script.
         importers = (being_imported() & self._code.modules.keys()) - {module, self._just_imported}
         if importers or module not in self._code.modules:
             return False

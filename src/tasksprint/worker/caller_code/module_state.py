@@ -149,7 +149,8 @@ class ModuleState:
     def assign_early(self, name: str, steps: set[Step], *, is_retry: bool = False) -> bool:
         """Set some globals of a module for an import that is about to read them. Return whether any has changed.
 
-        The real comparison comes after that import, so this one leaves no trace in this object.
+        The real comparison comes after that import, so this one leaves no trace in this object. With `is_retry`, a
+        module also gets them if its comparison is still running or has been rewound.
         """
         root = self._records.roots[name][0]
         lacks_changes = root not in self._compared or self.import_effects.is_rewound
