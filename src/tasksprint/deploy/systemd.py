@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from tasksprint.basics.home import home
+from tasksprint.basics.home import home, user_home
 from tasksprint.deploy.errors import DeployError
 
 MEMBER_OF = "TASKSPRINT_MEMBER_OF"  # The environment variable in a coordinator's unit that names its cluster.
@@ -138,7 +138,8 @@ def unit_name(daemon: str) -> str:
 def unit_path(daemon: str) -> Path:
     if os.geteuid() == 0:
         return Path("/etc/systemd/system") / unit_name(daemon)
-    return Path(os.environ.get("XDG_CONFIG_HOME", "~/.config")).expanduser() / "systemd" / "user" / unit_name(daemon)
+    folder = Path(os.environ.get("XDG_CONFIG_HOME") or user_home() / ".config").expanduser()
+    return folder / "systemd" / "user" / unit_name(daemon)
 
 
 def journal_command(daemon: str) -> str:

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.coordinator import refuse_second_cluster
 from tasksprint.cli.daemons.service import install
-from tasksprint.deploy.systemd import quoted, unit_text
+from tasksprint.deploy.systemd import quoted, unit_path, unit_text
 from tasksprint.storage.disk import lock
 
 
@@ -56,6 +56,13 @@ def test_install_reports_a_manually_started_daemon_that_holds_the_data_directory
     assert commands == ["daemon-reload", "enable", "stop", "start"] * 2, (
         "a running service must be restarted with the new options"
     )
+
+
+def test_an_empty_config_home_counts_as_unset(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", "")
+    assert unit_path("client") == tmp_path / ".config/systemd/user/tasksprint-client.service"
 
 
 def test_invalid_daemon_options_are_rejected() -> None:
