@@ -219,3 +219,14 @@ def test_a_generated_constructor_has_the_scripts_defaults(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True 2 [] 2 0 2 False\n", "")
+
+
+@pytest.mark.warns
+def test_a_repeated_import_that_cannot_succeed_runs_at_most_twice(tmp_path):
+    (tmp_path / "config.py").write_text("SIZE, READERS = 1, {}")
+    plugin = "import config, os\nprint('importing', flush=True)\nos.mkdir('once')\nconfig.READERS['a'] = 1"
+    (tmp_path / "plugin.py").write_text(plugin)
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lambda: config.READERS).result())"
+    done = script(tmp_path, f"import config, plugin, tasksprint\nconfig.SIZE = 2\n{call}")
+    assert (done.stdout.count("importing"), done.stdout.count("{'a': 1}")) == (1 + 2, 1)
+    assert done.stderr.count("this import has failed with FileExistsError") == 1

@@ -189,11 +189,12 @@ class ImportedModules:
             if name in self._repeated or name in sys.modules or not present or not all(map(self._is_ready, present)):
                 continue
             self._repeated.add(name)
-            if self._import(name, rewinds=True) is None:
-                continue
-            for host in filter(self._is_ready, [*self._records.roots]):  # The import may need the script's changes.
-                self._state.compare(host)
-            if error := self._import(name, rewinds=False):
+            error = self._import(name, rewinds=True)
+            if error and name not in self._code.modules:  # `_succeeds_with_changes` retries only the user's modules.
+                for host in filter(self._is_ready, [*self._records.roots]):
+                    self._state.compare(host)
+                error = self._import(name, rewinds=False)
+            if error:
                 notices.warn(
                     f"the script imports {name}, which may extend {present[0]}, but on {os.uname().nodename} this "
                     f"import has failed with {type(error).__name__}: {error}"
