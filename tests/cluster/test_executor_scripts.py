@@ -446,7 +446,7 @@ def test_a_setter_of_a_library_arrives_or_is_reported_and_a_logger_keeps_its_cla
     )
     text = """
         import calendar, operator, sqlite3, talk, tasksprint
-        sqlite3.register_adapter(complex, str)
+        sqlite3.register_adapter(float, str)
         calendar.setfirstweekday(6)
         rows = [0]
         operator.setitem(rows, 0, 1)

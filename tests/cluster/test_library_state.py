@@ -272,3 +272,44 @@ def test_a_setup_in_a_function_that_cython_has_compiled_causes_a_warning(tmp_pat
             ex.submit(lambda: etree.Element("x").tag).result()
     """
     assert "use of lxml.register_namespace does not reach" in script(tmp_path, text).stderr
+
+
+QUERY = "sqlite3.connect(':memory:', detect_types=sqlite3.PARSE_COLNAMES).execute"
+REGISTRATIONS = {
+    "adapter": ("sqlite3.register_adapter(Point, lambda it: it.x * 2)", f"{QUERY}('select ?', [Point(2)]).fetchone()"),
+    "replaced adapter": (
+        "sqlite3.register_adapter(datetime.date, datetime.date.toordinal)",
+        f"{QUERY}('select ?', [datetime.date.max]).fetchone()",
+    ),
+    "converter": ("sqlite3.register_converter('size', len)", f"""{QUERY}('select 345 as "[size]"').fetchone()"""),
+    "in a module's function": ("lab.configure()", f"{QUERY}('select ?', [range(3)]).fetchone()"),
+    "after a one-time setup": (
+        "lab.setup(); sqlite3.register_adapter(range, sum)",
+        f"lab.setup() or {QUERY}('select ?', [range(5)]).fetchone()",
+    ),
+    "beside a call's own": (
+        "sqlite3.register_adapter(list, sum)",
+        f"__import__('late') and {QUERY}('select ?, ?', [[1, 2], {{4}}]).fetchone()",
+    ),
+    "reducer of a result": ("copyreg.pickle(Point, lambda it: (Point, (it.x,)))", "Point(3)"),
+}
+
+
+@pytest.mark.parametrize("name", REGISTRATIONS)
+def test_what_the_script_registers_with_sqlite3_or_copyreg_arrives(tmp_path, name):
+    lab = "import sqlite3\nS = {}\ndef configure(): sqlite3.register_adapter(range, len)\n"
+    (tmp_path / "lab.py").write_text(lab + "def setup():\n if 'done' not in S: configure(); S['done'] = True")
+    (tmp_path / "late.py").write_text("import sqlite3\nsqlite3.register_adapter(set, max)")
+    line, call = REGISTRATIONS[name]
+    text = f"""
+        import copyreg, datetime, lab, sqlite3, tasksprint, threading
+        class Point:
+            def __init__(self, x): self.x, self.lock = x, threading.Lock()
+            def __eq__(self, other): return self.x == other.x
+        {line}
+        def look(): return {call}
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result() == look())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")

@@ -112,6 +112,8 @@ _SETTERS: list[tuple[str, str, Callable[[Any], Any], Any]] = [
 LIBRARIES = frozenset(_BY_MODULE)
 # The modules of the standard library that have a registry which is not among the known settings.
 REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
+# Those whose registries are ordinary dicts, with the names of these. They are compared if the script may fill them.
+REGISTRY_DICTS = {"copyreg": {"dispatch_table"}, "sqlite3": {"adapters", "converters"}}
 MODULES = LIBRARIES | {module for module, *_ in _SETTERS}
 # A function call that applies a setting: module, function, arguments and keyword arguments.
 ProcessSetting = tuple[str, str, tuple[Any, ...], dict[str, Any]]

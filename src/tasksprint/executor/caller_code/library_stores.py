@@ -15,11 +15,19 @@ from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.trial_copies import digest
-from tasksprint.worker.settings import LIBRARIES, REGISTRIES
+from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
 COVERED = frozenset(name.partition(".")[0] for name in LIBRARIES)  # The libraries whose settings are known.
 _OF_PROCESS = frozenset(name.partition(".")[0] for name in transient.HANDLE_MODULES)
+
+
+def registries_of(top: str) -> list[Place]:
+    """Return the dicts that the functions of a standard module fill, unless a copy of them would not be enough."""
+    # An adapter for one of these types also sets a flag in compiled code: `BaseTypeAdapted` in `_sqlite/module.c`.
+    if top == "sqlite3" and any(kind in (int, float, str, bytearray) for kind, _ in sys.modules[top].adapters):
+        return []
+    return [Place(top, "", name, True) for name in sorted(REGISTRY_DICTS.get(top, ()))]
 
 
 def is_unseen(call: Effect, function: Any, top: str) -> bool:

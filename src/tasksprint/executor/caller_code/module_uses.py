@@ -77,7 +77,9 @@ class ModuleUses:
             self.places[owner] = None
         elif type(value).__name__ in _FUNCTIONS and is_library(module := value.__module__ or place.module):
             top = module.partition(".")[0].lstrip("_")
-            if library_stores.is_unseen(effect, value, top):
+            if effect.is_for_effect and (registries := library_stores.registries_of(top)):
+                self.places.update(dict.fromkeys(registries))
+            elif library_stores.is_unseen(effect, value, top):
                 self.unrepeated.add((top, value.__name__))
             elif type(value) is FunctionType:
                 self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))

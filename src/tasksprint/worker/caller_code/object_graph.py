@@ -219,5 +219,5 @@ class Records:
         return {step for step, part in parts.items() if part is None or self[part].kind >= OBJECT}
 
     def sent_globals(self, module: str) -> set[Step]:
-        """Return the names in a module's first record that are not left alone."""
-        return {step for step, item in self[self.roots[module][0]].fields.items() if item != KEEP}
+        """Return the names in a module's records that are not left alone."""
+        return {step for root in self.roots.get(module, ()) for step, it in self[root].fields.items() if it != KEEP}

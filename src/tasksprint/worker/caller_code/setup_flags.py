@@ -34,7 +34,7 @@ from tasksprint.worker.caller_code.resolved_paths import (
 from tasksprint.worker.pickling import effects, layout, notices, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, READS, RETURNS, TESTS, Effect, Path
 from tasksprint.worker.pickling.layout import Step
-from tasksprint.worker.settings import REGISTRIES
+from tasksprint.worker.settings import REGISTRIES, REGISTRY_DICTS
 
 # What a step of a setup changes. _DATA is in the flag's place, and a _DATABASE is in memory.
 _NOTHING, _OUTPUT, _FLAG, _DATA, _REGISTRY, _DATABASE, _OTHER = range(7)
@@ -222,7 +222,8 @@ class SetupFlags:
     def _repeatable(self, flag: Flag) -> list[Block]:
         """Return a flag's setups if they can run again. Warn if they cannot, and the worker lacks their effects."""
         users, blocks = self.users, list(self.blocks(flag))
-        lacking = [each for each in blocks if each.changes.keys() & {_REGISTRY, _DATABASE}]
+        copied = {name for name, dicts in REGISTRY_DICTS.items() if dicts <= users.records.sent_globals(name)}
+        lacking = [it for it in blocks if _DATABASE in it.changes or it.changes.get(_REGISTRY, set()) - copied]
         if not lacking or users.is_among(self._route(flag), users.records.uses.written):
             return []
         has_setter = self._has_setter(flag, blocks)
