@@ -313,3 +313,24 @@ def test_what_the_script_registers_with_sqlite3_or_copyreg_arrives(tmp_path, nam
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_the_values_that_a_descriptor_keeps_under_weak_keys_arrive(tmp_path):
+    lab = """
+        import weakref
+        class Field:
+            def __init__(self): self.values = weakref.WeakKeyDictionary()
+            def __get__(self, holder, kind): return self.values.get(holder, 0)
+            def __set__(self, holder, value): self.values[holder] = value
+        class Options: size = Field()
+        SHARED = Options()
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(lab))
+    text = """
+        import lab, tasksprint
+        own = lab.Options()
+        lab.SHARED.size, own.size = 1, 2
+        with tasksprint.Executor(1) as ex: print(ex.submit(lambda: (lab.SHARED.size, own.size)).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(1, 2)\n", "")

@@ -17,7 +17,7 @@ from enum import Enum
 from functools import cached_property
 from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
@@ -195,7 +195,9 @@ class ModuleObjects:
         if layout.is_long(value) or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
         is_member = issubclass(kind, Enum) and holder.value is kind
-        is_registry = kind is WeakValueDictionary and not node.is_internal
+        # A descriptor may keep its values under weak keys. Elsewhere, those are a cache.
+        is_store = kind is WeakValueDictionary or (kind is WeakKeyDictionary and hasattr(type(holder.value), "__set__"))
+        is_registry = is_store and not node.is_internal
         if kind in (ContextVar, threading.local) or is_member or is_registry:  # These can only be changed in place.
             return graph.OBJECT
         if kind is tuple:
@@ -420,6 +422,6 @@ def _is_set_by_user(holder: type, name: str, script_code: ScriptCode) -> bool:
 
 def _is_live(value: Any) -> bool:
     """Return whether an object is a resource, such as a pool, which cannot be rebuilt from its fields."""
-    if not layout.is_open(type(value)) or type(value) is WeakValueDictionary:
+    if not layout.is_open(type(value)) or type(value) in layout.WEAK_DICTS:
         return True
     return _is_of_library(value) and not trial_copies.digest(value, lambda it: issubclass(type(it), NAMED) or None)

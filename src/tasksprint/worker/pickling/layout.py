@@ -27,7 +27,7 @@ from types import (
     WrapperDescriptorType,
 )
 from typing import Any, TypeVar
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from tasksprint.worker.pickling import blobs, by_value, bytecode
 from tasksprint.worker.pickling.module_locations import is_library
@@ -41,6 +41,7 @@ _REGISTERED = "$registered "  # The start of the step to a virtual subclass of a
 _DEFAULT = "$default "  # The start of the step to a default of a class's generated constructor.
 MISSING: Any = object()
 GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
+WEAK_DICTS = WeakKeyDictionary, WeakValueDictionary
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
 _BASES = frozenset([object, dict, list, OrderedDict, defaultdict, SimpleNamespace, CellType])
 _FUNCTION_ATTRIBUTES = ("__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__")
@@ -173,6 +174,8 @@ def fields_of(value: Any) -> dict[Step, Any]:
     kind = type(value)
     if kind is WeakValueDictionary:
         return {(key,): each for key, each in value.items() if is_atom(key)}
+    if kind is WeakKeyDictionary:
+        return dict(enumerate(chain.from_iterable(value.items())))
     found: dict[Step, Any] = dict(own_dict(value))
     if issubclass(kind, ABCMeta):
         registered = filter(None, (each() for each in abc._get_dump(value)[0]))  # type: ignore[attr-defined]
@@ -238,7 +241,7 @@ def fields_again(value: Any, earlier: dict[Step, Any]) -> dict[Step, Any]:
 
 @once_per_class
 def _has_only_attributes(kind: type) -> bool:
-    return is_open(kind) and not (_slots(kind) or issubclass(kind, dict | list | WeakValueDictionary))
+    return is_open(kind) and not (_slots(kind) or issubclass(kind, (dict, list, *WEAK_DICTS)))
 
 
 def global_at(module: str, name: str) -> Any:
@@ -292,7 +295,7 @@ def set_items(value: Any, fields: dict[Step, Any]) -> None:
     in_order = [each for step, each in fields.items() if isinstance(step, int)]
     if issubclass(type(value), list):
         list.__setitem__(value, slice(None), in_order)
-    elif issubclass(type(value), dict | WeakValueDictionary):
+    elif issubclass(type(value), (dict, *WEAK_DICTS)):
         base = _dict_base(type(value))
         base.clear(value)
         keyed = [(step[0], each) for step, each in fields.items() if isinstance(step, tuple) and each is not MISSING]
@@ -330,7 +333,7 @@ def step_text(step: Step) -> str:
 
 
 def _dict_base(kind: type) -> Any:
-    return kind if kind is WeakValueDictionary else OrderedDict if issubclass(kind, OrderedDict) else dict
+    return kind if kind in WEAK_DICTS else OrderedDict if issubclass(kind, OrderedDict) else dict
 
 
 def walk(root: Any) -> Iterator[tuple[Route, Any, Any]]:
