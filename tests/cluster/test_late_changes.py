@@ -246,3 +246,25 @@ def test_a_new_tuple_that_cannot_be_sent_does_not_stop_the_modules_other_changes
     done = script(tmp_path, text)
     assert done.stdout == "2\n"
     assert done.stderr.count("RuntimeWarning") == done.stderr.count("lab.LINKS[0] is not the same") == 1
+
+
+@pytest.mark.parametrize("entry", ["step", "lambda: step()"])
+@pytest.mark.parametrize(("in_script", "expected"), [("b", "ab"), ("ba", "ab"), ("c", "abc"), ("cb", "abc")])
+def test_a_list_keeps_the_plugins_of_a_call_when_the_script_imports_some(tmp_path, entry, in_script, expected):
+    for name in "abc":
+        (tmp_path / f"{name}.py").write_text(f"import lab\ndef step(): return {name!r}\nlab.STEPS.append({entry})")
+    module = "STEPS = []\ndef run():\n import a, b\n return ''.join(each() for each in STEPS)"
+    text = f"""
+        ex.submit(lab.run).result()
+        for name in {in_script!r}:
+            __import__(name)
+            found = ex.submit(lab.run).result()
+        print(found)
+    """
+    assert run(tmp_path, module, text) == f"{expected}\n"
+
+
+def test_the_scripts_new_item_replaces_what_a_call_has_left_in_a_list(tmp_path):
+    module = "ROWS = [1]\ndef run(): ROWS.append(0); return ROWS"
+    text = "ex.submit(lab.run).result()\nlab.ROWS.append(2)\nprint(ex.submit(lab.run).result())"
+    assert run(tmp_path, module, text) == "[1, 2, 0]\n"

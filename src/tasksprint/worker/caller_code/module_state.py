@@ -23,7 +23,7 @@ from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
+from tasksprint.worker.caller_code import grown_lists, initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.counterparts import Counterparts
 from tasksprint.worker.caller_code.import_effects import ImportEffects
@@ -478,6 +478,8 @@ class ModuleState:
         if type(value) is by_value.CachedFunction:
             if new.get(layout.CONTENTS, MISSING) is not MISSING:
                 _prime_cache(value, new[layout.CONTENTS])
+            return
+        if old is not None and type(value) is list and grown_lists.merge(value, old, record, new):
             return
         if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
             new = {step: each for step, each in new.items() if isinstance(step, str)}
