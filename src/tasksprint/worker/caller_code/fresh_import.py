@@ -10,11 +10,12 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from xxhash import xxh3_64_intdigest
+from xxhash import xxh3_64_intdigest, xxh3_128_hexdigest
 
 from tasksprint.sdk.inheritance import python_options
 from tasksprint.worker import lifecycle
@@ -82,6 +83,23 @@ def read(
             )
         return Imported(*pickle.load(child.stdout))
     return Imported()
+
+
+def read_once(routes: Sequence[Route], code: UserCode, environment: Mapping[str, str], **options: Any) -> Fingerprints:
+    """Like `read`, but share the fields with the job's later workers on this machine, unless the import reads a file.
+
+    With `max_tasks_per_child`, each of the many workers would otherwise pay for an import of its own.
+    """
+    request = routes, sorted(code.modules.items()), sorted(environment.items()), sys.path, sys.argv, options
+    path = Path(code.folder, f"import-{xxh3_128_hexdigest(pickle.dumps(request))}")
+    with suppress(Exception):
+        return dict(pickle.loads(path.read_bytes()))
+    if (found := read(routes, code, environment, **options)).fields and not (found.files or found.required):
+        with suppress(OSError):
+            path.parent.mkdir(exist_ok=True)
+            with replacing(path, durable=False) as new:
+                new.write_bytes(pickle.dumps(found.fields))
+    return found.fields
 
 
 def answer() -> None:

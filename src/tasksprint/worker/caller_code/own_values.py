@@ -366,7 +366,7 @@ class OwnValues:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             options["state"] = ImportState(self._assigned_early) if has_state else ImportState({}, libraries=())
-            self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
+            self._imports[key] = fresh_import.read_once(graph.routes(records), self.code, variables, **options)
         return self._imports[key]
 
 

@@ -79,12 +79,12 @@ class UserCode:
 
     def __init__(self, folder: str) -> None:
         """Unpack archives below `folder`, which the job's other nodes on this machine share."""
-        self._folder = os.path.join(folder, UNPACKED)
+        self.folder = os.path.join(folder, UNPACKED)
         self.modules: Mapping[str, Module] = {}
         self._spelling: dict[str, list[str]] = {}  # For each text, the modules whose marshalled code contains it.
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
-        self.paths = MovedPaths(self._folder, {})
+        self.paths = MovedPaths(self.folder, {})
         # Archive digest → whether the caller's original files are visible on this machine.
         self._is_shared: dict[str, bool] = {}
         self._tree, self._unpacked = "", list[Archive]()  # The directory of the unpacked files, and their archives.
@@ -144,8 +144,8 @@ class UserCode:
             if archive.digest not in self._is_shared:
                 self._is_shared[archive.digest] = self._extract(archive, read)
         own = [archive for archive in archives if not self._is_shared[archive.digest]]
-        parts = [os.path.join(self._folder, archive.digest) for archive in own]
-        tree = os.path.join(self._folder, "all-" + sha256(" ".join(parts).encode()).hexdigest()[:32])
+        parts = [os.path.join(self.folder, archive.digest) for archive in own]
+        tree = os.path.join(self.folder, "all-" + sha256(" ".join(parts).encode()).hexdigest()[:32])
 
         def link_all(target: str) -> None:
             for part in parts:
@@ -156,7 +156,7 @@ class UserCode:
             self._tree, self._unpacked = tree, own
             self.repair(read)
         moved = {path: os.path.join(tree, inside) for each in own for path, inside in each.origins.items()}
-        self.paths = MovedPaths(self._folder, moved)
+        self.paths = MovedPaths(self.folder, moved)
         invalidate_caches()
         shared = [path for archive in archives if self._is_shared[archive.digest] for path in archive.origins]
         return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
@@ -168,7 +168,7 @@ class UserCode:
         return dict.fromkeys(folders, max(map(self._unpacked_ns, self._unpacked), default=0))
 
     def _unpacked_ns(self, archive: Archive) -> int:
-        return os.stat(os.path.join(self._folder, archive.digest)).st_ctime_ns
+        return os.stat(os.path.join(self.folder, archive.digest)).st_ctime_ns
 
     def repair(self, read: Callable[[int], bytes]) -> bool:
         """Restore the unpacked files that are damaged, and return whether there were any.
@@ -204,7 +204,7 @@ class UserCode:
         """Unpack an archive into its own directory, unless the original files are visible. Return whether they are."""
         from zipfile import ZipFile
 
-        target = os.path.join(self._folder, archive.digest)
+        target = os.path.join(self.folder, archive.digest)
         if os.path.isdir(target):
             return False
         with ZipFile(joined(archive.parts, read)) as files:
