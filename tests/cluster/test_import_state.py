@@ -230,3 +230,35 @@ def test_a_repeated_import_that_cannot_succeed_runs_at_most_twice(tmp_path):
     done = script(tmp_path, f"import config, plugin, tasksprint\nconfig.SIZE = 2\n{call}")
     assert (done.stdout.count("importing"), done.stdout.count("{'a': 1}")) == (1 + 2, 1)
     assert done.stderr.count("this import has failed with FileExistsError") == 1
+
+
+@pytest.mark.parametrize("lines", ["lab.rate.cache_clear()", "lab.rate.cache_clear(); lab.rate(1)", "lab.reset()", ""])
+def test_a_cache_that_the_import_fills_is_cleared_if_the_script_clears_it(tmp_path, lines):
+    lab = "import functools\nSIZE = 1\n@functools.cache\ndef rate(number): return number * SIZE\nFIRST = rate(1)\n"
+    (tmp_path / "lab.py").write_text(lab + "def reset(): rate.cache_clear()")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.rate, 1).result(), lab.rate(1))"
+    done = script(tmp_path, f"import lab, tasksprint\nlab.SIZE = 2\n{lines}\n{call}")
+    assert (done.stdout, done.stderr) == ("2 2\n" if lines else "1 1\n", "")
+
+
+@pytest.mark.parametrize(("reading", "is_shared"), [("", True), ("open(__file__).close()", False)])
+def test_later_workers_use_the_fresh_import_of_the_first_unless_it_reads_a_file(tmp_path, reading, is_shared):
+    lab = f"""
+        import ctypes, os
+        def count():  # In a fresh import, only compiled code can write.
+            libc = ctypes.CDLL(None)
+            libc.write(libc.open(b"count", os.O_WRONLY | os.O_APPEND), b"x", 1)
+        OWNER, _ = os.getpid(), count()
+        {reading}
+        def look(): return OWNER == os.getpid()
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(lab))
+    (tmp_path / "count").touch()
+    text = """
+        import lab, os, tasksprint
+        with tasksprint.Executor(1, max_tasks_per_child=1) as ex:
+            counts = [(ex.submit(lab.look).result(), os.path.getsize("count")) for _ in range(3)]
+        print(*(is_own for is_own, _ in counts), counts[2][1] - counts[1][1])
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == (f"True True True {1 if is_shared else 2}\n", "")

@@ -118,7 +118,7 @@ class ModuleSnapshots:
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
-        nodes = self._objects.nodes
+        nodes, cleared = self._objects.nodes, script.cleared_caches()
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         hints = Hints(
@@ -133,6 +133,7 @@ class ModuleSnapshots:
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             of_initializer=self.of_initializer,
             seeded=script.seeded_modules(),
+            cleared={it for it in records if it in nodes and id(nodes[it].value) in cleared},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

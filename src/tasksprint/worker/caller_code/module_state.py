@@ -440,6 +440,8 @@ class ModuleState:
     def _fill(self, number: int, old: Record | None) -> None:
         """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
         record, value = self._applied[number], self._objects[number]
+        if old is None and number in self._records.hints.cleared:
+            value.cache_clear()
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)

@@ -118,6 +118,7 @@ class Hints(NamedTuple):
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
     seeded: Mapping[str, Collection[str]] = {}  # For "random" and "numpy", the modules that it imports after a seed.
+    cleared: Collection[int] = ()  # The cached functions whose `cache_clear` it calls.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
