@@ -18,7 +18,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, Imports, install
+from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, ORDER, PACKAGES, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -79,6 +79,8 @@ class ScriptImports:
         ]
         for name, first in needed_first(repeated, script, self.modules).items():
             late[FIRST + name] = first, frozenset()
+        if order[1:]:
+            late[ORDER] = order, frozenset(direct.intersection(order))
         if snapshot or has_loggers:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}

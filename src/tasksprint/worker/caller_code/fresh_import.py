@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest, xxh3_128_hexdigest
 
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.sdk.inheritance import python_options
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
@@ -106,7 +107,7 @@ def answer() -> None:
     """Do the work of `read` in the new process."""
     routes, code, sys.argv[:], is_worker, state, inputs = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
-    output, modules, required = os.dup(1), {}, list[str]()
+    output, required = os.dup(1), list[str]()
     os.dup2(2, 1)  # A module may print.
     given.is_node = True  # A module must not start a cluster of its own.
     sys.meta_path.insert(0, code)
@@ -114,11 +115,12 @@ def answer() -> None:
         lifecycle.become_child(0, is_local=True)
     state.install()
     inputs.install(is_worker=is_worker)
-    for name in (route[0] for route in routes if len(route) == 1):
+    for name in (names := [route[0] for route in routes if len(route) == 1]):
         try:
-            modules[name] = import_module(name)
+            import_module(name)
         except (Exception, SystemExit):
             required.append(inputs.last_read)
+    modules = {name: sys.modules[name] for name in names if name in sys.modules}  # A later import may bring one in.
     read = [*inputs.files], inputs.variables, required
     seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(it.values(), 0) for name, it in inputs.hashing.items()}
     seen |= {graph.REFUSED: {}} if inputs.has_refused else {}

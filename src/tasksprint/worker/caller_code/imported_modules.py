@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
+from tasksprint.worker.caller_code.import_retries import FailedImport
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
@@ -29,6 +30,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
+ORDER = "$order"  # It has the user's modules in the order of `sys.modules`, and those that the script itself imports.
 FIRST = "$first "  # The entry `FIRST + name` has the imports to repeat before the module of that name.
 KEPT = "$kept "  # The entry `KEPT + name` has the libraries that the script has used before that module's import.
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
@@ -190,7 +192,7 @@ class ImportedModules:
                 continue
             self._repeated.add(name)
             error = self._import(name, rewinds=True)
-            if error and name not in self._code.modules:  # `_succeeds_with_changes` retries only the user's modules.
+            if error and name not in self._code.modules:  # `_succeeds_again` retries only the user's modules.
                 for host in filter(self._is_ready, [*self._records.roots]):
                     self._state.compare(host)
                 error = self._import(name, rewinds=False)
@@ -252,8 +254,8 @@ class ImportedModules:
                 self._prepare_late_import(name, *late)
             try:
                 yield
-            except (Exception, SystemExit):
-                if not self._succeeds_with_changes(name):
+            except (Exception, SystemExit) as error:
+                if not self._succeeds_again(name, error):
                     raise
         if name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
@@ -272,22 +274,32 @@ class ImportedModules:
             self._state.assign_early(name, changed[name])
         self._own_values.note_early(module, changed)
 
-    def _succeeds_with_changes(self, module: str) -> bool:
-        """Run a module whose import has failed again, with the script's changes. Return whether that succeeds.
-
-        The first try goes without them, because they include the module's own effects and the script's later changes.
-        """
+    def _succeeds_again(self, module: str, error: BaseException) -> bool:
+        """Retry an import that has failed, and return whether that succeeds."""
         # Only the outermost import is retried, because an importing module may have caught this error in the script.
         importers = (being_imported() & self._code.modules.keys()) - {module, self._just_imported}
         if importers or module not in self._code.modules:
             return False
+        order, direct = self.imports.late.get(ORDER, ((), frozenset()))
+        failed = FailedImport(module, error, order, self._code.modules)
+        start = failed.start_of_cycle()
+        if start or not (has_succeeded := self._succeeds_with_changes(module)):
+            start = start or failed.importer(direct)
+            has_succeeded = bool(start) and failed.succeeds_from(start)
+        gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
+        return has_succeeded
+
+    def _succeeds_with_changes(self, module: str) -> bool:
+        """Run a module again, with the script's changes. Return whether there are any, and that succeeds.
+
+        The first try goes without them, because they include the module's own effects and the script's later changes.
+        """
         sent = {name: self._records.sent_globals(name) for name in filter(self._is_ready, self._records.roots)}
         with suppress(Exception, SystemExit):
             if changed := [name for name in sent if self._state.assign_early(name, sent[name], is_retry=True)]:
                 self._own_values.note_early(module, {it: sent[it] for it in changed if it in self._code.modules})
                 failed: Any = sys.modules[module]
                 failed.__loader__.exec_module(failed)
-                gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
                 return True
         return False
 
