@@ -135,3 +135,68 @@ def test_a_module_that_is_only_a_large_literal_is_not_disassembled(tmp_path):
             print(ex.submit(lambda: len(table.P)).result(), len(steps) < 5000)
     """
     assert script(tmp_path, text).stdout == "5000 True\n"
+
+
+MODELS = "import os\nfrom app import DB\nOWNER = os.getpid()\ndef run(): return DB, OWNER == os.getpid()"
+CYCLES = {
+    "two modules": ("app, models", "models", {"app": "DB = ['a']\nfrom models import run"}),
+    "below another module": (
+        "main, models",
+        "models",
+        {"main": "import app", "app": "DB = ['a']\nfrom models import run"},
+    ),
+    "entered from outside": (
+        "app, tasks",
+        "tasks",
+        {"app": "DB = ['a']\nfrom models import run", "tasks": "import models\ndef run(): return models.run()"},
+    ),
+    "with a completed module": (
+        "app, models",
+        "models",
+        {
+            "app": "DB = []\nimport views\nfrom models import run",
+            "views": "import app\nadd = app.DB.append\nadd('a')",
+            "models": MODELS.replace("return DB,", "return DB * (__import__('views').add.__self__ is DB),"),
+        },
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CYCLES)
+def test_a_circular_import_starts_where_it_has_started_in_the_script(tmp_path, name):
+    imports, module, modules = CYCLES[name]
+    assert run(tmp_path, {"models": MODELS} | modules, imports, f"{module}.run") == "(['a'], True)\n"
+
+
+def test_a_module_that_needs_its_importer_is_imported_through_that(tmp_path):
+    modules = {"app": "import numpy\nvars(numpy)['SIZE'] = 2\nimport models"}
+    modules["models"] = "import numpy\nSIZE = numpy.SIZE\ndef run(): return SIZE\ndef other(): import app"
+    assert run(tmp_path, modules, "app, models", "models.run") == "2\n"
+
+
+def test_a_circular_import_works_inside_a_package(tmp_path):
+    (tmp_path / "shop").mkdir()
+    modules = {"shop/__init__": "", "shop/app": "DB = ['a']\nfrom .models import run"}
+    modules["shop/models"] = MODELS.replace("from app", "from .app")
+    assert run(tmp_path, modules, "shop.app as app", "app.run") == "(['a'], True)\n"
+
+
+RULES = """
+class Rule: pass
+def below(kind): return [name for each in kind.__subclasses__() for name in (each.__name__, *below(each))]
+"""
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ("for name in 'ba': importlib.import_module('rule_' + name)", ["B", "A"]),
+        ("for name in 'ac': importlib.import_module('rule_' + name)", ["A", "C"]),
+        ("class Own(rules.Rule): pass", ["Own"]),
+    ],
+)
+def test_a_module_finds_the_subclasses_that_no_call_names(tmp_path, lines, expected):
+    modules = {"rules": RULES, "rule_c": "import rule_a\nclass C(rule_a.A): pass"}
+    modules |= {f"rule_{name}": f"import rules\nclass {name.upper()}(rules.Rule): pass" for name in "ab"}
+    imports = f"importlib, rules\n    {lines}\n    import sys"
+    assert run(tmp_path, modules, imports, "rules.below, rules.Rule") == f"{expected}\n"

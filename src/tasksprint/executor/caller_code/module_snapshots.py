@@ -24,6 +24,7 @@ from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED
+from tasksprint.worker.pickling.bytecode import ANY_CLASS
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -99,6 +100,12 @@ class ModuleSnapshots:
         places = [self._objects.root_at(place) for place in self.script.uses.places if not place.belongs_to_process]
         roots = [*map(self._objects.root, names), *(each for each in places if each is not None)]
         if self._extend(roots, are_imported=True):
+            self._publish()
+
+    def include_classes(self) -> None:
+        """Send the script's classes with each call, because a module may find them without their names."""
+        if ANY_CLASS not in self._base_names:
+            self._base_names.add(ANY_CLASS)
             self._publish()
 
     def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:

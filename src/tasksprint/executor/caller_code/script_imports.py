@@ -21,7 +21,7 @@ from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, ORDER, PACKAGES, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
-from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
 
 STANDALONE_PACKAGE_BYTES = 4 * MIB  # The size limit for a package that is embedded in a MapReduce job's file.
 
@@ -50,6 +50,8 @@ class ScriptImports:
             repeated = filter(may_be_user_module, self._repeated)
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *repeated})
             has_new_code |= is_growing
+        if not modules.with_subclasses(set()).keys().isdisjoint(SCRIPT_NAMES):
+            snapshots.include_classes()
         if self.sends_settings:
             libraries = sorted(settings.LIBRARIES & sys.modules.keys() - self._settings.keys())
             self._settings |= {name: _pickled_settings(name) for name in libraries}

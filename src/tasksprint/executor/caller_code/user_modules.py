@@ -98,6 +98,22 @@ class UserModules:
         """Return whether the code of one of these modules uses a global or an attribute with this name."""
         return any(name in bytecode.names_in(each.code) for each in self._imported.values() if each.code)
 
+    def with_subclasses(self, names: Set[str]) -> dict[str, set[str]]:
+        """Return the other modules that define subclasses of these modules' classes, each with the bases' modules.
+
+        They matter only if `__subclasses__` is used in these modules, or is among the script's `names`.
+        """
+        found: dict[str, set[str]] = {}
+        for name, each in (
+            self._imported.items() if "__subclasses__" in names or self.mentions("__subclasses__") else ()
+        ):
+            kinds = (it for it in list(vars(each.module).values()) if issubclass(type(it), type))
+            for home in {
+                str(sub.__module__) for it in kinds if it.__module__ == name for sub in type.__subclasses__(it)
+            }:
+                found.setdefault(home, set()).update({name} - {home})
+        return found
+
     def import_graph(self) -> dict[str, frozenset[str]]:
         """Return the modules that each of these imports at its top level, and its own package."""
         codes = ((name, each.code, vars(each.module).get("__package__") or "") for name, each in self._imported.items())
