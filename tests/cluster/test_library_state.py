@@ -84,6 +84,11 @@ def register_all():  # As in jsonpickle.
     for name in "ab": register(name, len)
 def draw(): return generator.random()
 def hooks(): return Base.hooks
+class Signal:  # As in blinker.
+    def __init__(self): self.receivers = {}
+    def connect(self, function): self.receivers[id(function)] = __import__("weakref").ref(function)
+    def send(self): return [each()() for each in self.receivers.values()]
+started = Signal()
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -334,3 +339,31 @@ def test_the_values_that_a_descriptor_keeps_under_weak_keys_arrive(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("(1, 2)\n", "")
+
+
+def test_a_cache_with_weak_keys_causes_no_warning(tmp_path):
+    lab = "import weakref\nSEEN = weakref.WeakKeyDictionary()\ndef name(it):\n"
+    (tmp_path / "lab.py").write_text(lab + " if it not in SEEN: SEEN[it] = it.__name__\n return SEEN[it]")
+    compare(tmp_path, "import lab; lab.name(tasksprint.Pool)", "lab.name(int)")
+
+
+@pytest.mark.parametrize("signal", ["shelf.Signal()", "shelf.started"])
+def test_a_signal_keeps_the_receivers_that_modules_connect(tmp_path, signal):
+    (tmp_path / "lab.py").write_text(f"import shelf\nSIGNAL = {signal}")
+    (tmp_path / "audit.py").write_text("import lab\ndef receive(): return 1\nlab.SIGNAL.connect(receive)")
+    compare(tmp_path, "import audit, lab", "lab.SIGNAL.send()")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(("start", "output"), [("pass", "[]"), ("lab.SIGNAL.connect(receive)", "[1]")])
+def test_a_receiver_of_the_script_causes_a_warning_unless_the_initializer_connects_it(tmp_path, start, output):
+    (tmp_path / "lab.py").write_text("import shelf\nSIGNAL = shelf.Signal()")
+    text = f"""
+        import lab, tasksprint
+        def receive(): return 1
+        def start(): {start}
+        lab.SIGNAL.connect(receive)
+        with tasksprint.Executor(1, initializer=start) as ex: print(ex.submit(lambda: lab.SIGNAL.send()).result())
+    """
+    done = run(tmp_path, text)
+    assert (done.stdout, done.stderr.count("shelf.Signal with receive does not")) == (f"{output}\n", output == "[]")

@@ -158,6 +158,10 @@ class ModuleSnapshots:
         path = transient.file_of(handle)
         return path if path and (id(handle), None) not in self.script.assigned_fields else ""
 
+    def unrepeated(self) -> list[tuple[str, str]]:
+        """Return the libraries that the script has changed in a way that cannot be sent, each with the cause."""
+        return sorted(self.script.uses.unrepeated | self._objects.unrepeated)
+
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():
             self._cover(has_modules=True)
