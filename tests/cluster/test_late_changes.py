@@ -268,3 +268,16 @@ def test_the_scripts_new_item_replaces_what_a_call_has_left_in_a_list(tmp_path):
     module = "ROWS = [1]\ndef run(): ROWS.append(0); return ROWS"
     text = "ex.submit(lab.run).result()\nlab.ROWS.append(2)\nprint(ex.submit(lab.run).result())"
     assert run(tmp_path, module, text) == "[1, 2, 0]\n"
+
+
+def test_a_function_that_the_script_removes_from_a_merged_list_is_the_one_that_goes(tmp_path):
+    module = (
+        "HOOKS = []\ndef a(): ...\ndef b(): ...\ndef run(*new): HOOKS.extend(new); return [it.__name__ for it in HOOKS]"
+    )
+    text = """
+        ex.submit(lab.run, lab.a).result()
+        for change in (lambda: lab.HOOKS.append(lab.b), lab.HOOKS.pop):
+            change()
+            print(*ex.submit(lab.run).result())
+    """
+    assert run(tmp_path, module, text) == "a b\na\n"

@@ -14,22 +14,41 @@ from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.pickling import by_value, layout, trial_copies
 
 
-def merge(own: list[Any], old: Record, new: Record, fields: dict[layout.Step, Any]) -> bool:
-    """Append those of the script's `fields` that the worker's list lacks. Return False if that is not safe."""
-    start, items = len(old.fields), [fields.get(at, layout.MISSING) for at in new.fields]
-    has_grown = start < min(len(own), len(items)) and not any(each is layout.MISSING for each in items)
-    if not has_grown or not layout.is_same_atom([*old.fields.values()], [*new.fields.values()][:start]):
-        return False
-    present, lacking = Counter(map(_likeness, own)), []
-    for each in items:
-        present[key := _likeness(each)] -= 1
-        lacking += [each] * (present[key] < 0)
+class GrownLists:
+    def __init__(self) -> None:
+        self._additions: dict[
+            int, list[Any]
+        ] = {}  # For each list that has been merged, the items that the script lacks.
+
+    def merge(self, number: int, own: list[Any], old: Record, new: Record, fields: dict[layout.Step, Any]) -> bool:
+        """Give a list the script's new `fields` without losing its own items. Return False if that is not safe."""
+        start, items = len(old.fields), [fields.get(at, layout.MISSING) for at in new.fields]
+        is_longer = start < len(items) and layout.is_same_atom([*old.fields.values()], [*new.fields.values()][:start])
+        if any(each is layout.MISSING for each in items):
+            return False
+        if is_longer and start < len(own) and _can_extend(own, start, lacking := _without(items, own)):
+            own += lacking
+        elif number in self._additions:
+            own[:] = _without(self._additions[number], items) + items
+        else:
+            return False
+        self._additions[number] = _without(own, items)
+        return True
+
+
+def _can_extend(own: list[Any], start: int, lacking: list[Any]) -> bool:
     # Other data may be what calls have left behind. Two closures of one function may or may not be the same entry.
     are_definitions = all(issubclass(type(each), by_value.NAMED) for each in own[start:])
-    if lacking and not (are_definitions and {*map(layout.signature, own)}.isdisjoint(map(layout.signature, lacking))):
-        return False
-    own += lacking
-    return True
+    return not lacking or (are_definitions and {*map(layout.signature, own)}.isdisjoint(map(layout.signature, lacking)))
+
+
+def _without(items: list[Any], others: list[Any]) -> list[Any]:
+    """Return the items that are left if each of the others cancels one that is like it."""
+    counts, left = Counter(map(_likeness, others)), []
+    for each in items:
+        counts[key := _likeness(each)] -= 1
+        left += [each] * (counts[key] < 0)
+    return left
 
 
 def _likeness(value: Any) -> Hashable:

@@ -23,9 +23,10 @@ from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import grown_lists, initializer_stores, one_time_setups, script
+from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.counterparts import Counterparts
+from tasksprint.worker.caller_code.grown_lists import GrownLists
 from tasksprint.worker.caller_code.import_effects import ImportEffects
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.missing_rows import MissingRows
@@ -55,6 +56,7 @@ class ModuleState:
         self._objects, self._applied, self._originals = own.objects, own.applied, own.originals
         self.import_effects = ImportEffects(own, self._copy_of)
         self._flags = SetupFlags(own_values.users)
+        self._lists = GrownLists()
         self.rows = MissingRows(own_values.users)
         self.reopened = ReopenedObjects(own_values.users, own_values.is_like_script)
         self._files = OpenFiles(own_values.changes, own_values.is_local)
@@ -481,7 +483,7 @@ class ModuleState:
             if new.get(layout.CONTENTS, MISSING) is not MISSING:
                 _prime_cache(value, new[layout.CONTENTS])
             return
-        if old is not None and type(value) is list and grown_lists.merge(value, old, record, new):
+        if old is not None and type(value) is list and self._lists.merge(number, value, old, record, new):
             return
         if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
             new = {step: each for step, each in new.items() if isinstance(step, str)}
