@@ -150,14 +150,10 @@ CYCLES = {
         "tasks",
         {"app": "DB = ['a']\nfrom models import run", "tasks": "import models\ndef run(): return models.run()"},
     ),
-    "with a completed module": (
+    "with an effect that must not be repeated": (
         "app, models",
         "models",
-        {
-            "app": "DB = []\nimport views\nfrom models import run",
-            "views": "import app\nadd = app.DB.append\nadd('a')",
-            "models": MODELS.replace("return DB,", "return DB * (__import__('views').add.__self__ is DB),"),
-        },
+        {"app": "import os\nDB = ['a']\nos.mkdir(str(os.getpid()))\nfrom models import run"},
     ),
 }
 
@@ -168,10 +164,9 @@ def test_a_circular_import_starts_where_it_has_started_in_the_script(tmp_path, n
     assert run(tmp_path, {"models": MODELS} | modules, imports, f"{module}.run") == "(['a'], True)\n"
 
 
-def test_a_module_that_needs_its_importer_is_imported_through_that(tmp_path):
-    modules = {"app": "import numpy\nvars(numpy)['SIZE'] = 2\nimport models"}
-    modules["models"] = "import numpy\nSIZE = numpy.SIZE\ndef run(): return SIZE\ndef other(): import app"
-    assert run(tmp_path, modules, "app, models", "models.run") == "2\n"
+def test_an_import_that_has_not_run_is_not_part_of_a_cycle(tmp_path):
+    models = "import sys, typing\nif typing.TYPE_CHECKING: from app import DB\ndef run(): return 'app' in sys.modules"
+    assert run(tmp_path, {"app": "DB = 1\nimport models", "models": models}, "app, models", "models.run") == "False\n"
 
 
 def test_a_circular_import_works_inside_a_package(tmp_path):
@@ -192,7 +187,7 @@ def below(kind): return [name for each in kind.__subclasses__() for name in (eac
     [
         ("for name in 'ba': importlib.import_module('rule_' + name)", ["B", "A"]),
         ("for name in 'ac': importlib.import_module('rule_' + name)", ["A", "C"]),
-        ("class Own(rules.Rule): pass", ["Own"]),
+        ("for name in 'ba': importlib.import_module('rule_' + name)\n    import rule_a", ["B", "A"]),
     ],
 )
 def test_a_module_finds_the_subclasses_that_no_call_names(tmp_path, lines, expected):
@@ -200,3 +195,36 @@ def test_a_module_finds_the_subclasses_that_no_call_names(tmp_path, lines, expec
     modules |= {f"rule_{name}": f"import rules\nclass {name.upper()}(rules.Rule): pass" for name in "ab"}
     imports = f"importlib, rules\n    {lines}\n    import sys"
     assert run(tmp_path, modules, imports, "rules.below, rules.Rule") == f"{expected}\n"
+
+
+def test_a_plugin_is_not_imported_unless_a_call_lists_the_subclasses(tmp_path):
+    rules = RULES.replace("Rule: pass", "Rule(__import__('abc').ABC): pass") + "def run(): return isinstance(1, Rule)"
+    modules = {"rules": rules, "rule_a": "import rules\nprint('imported')\nclass A(rules.Rule): pass"}
+    imports = "rules\n    __import__('rule_' + 'a')\n    import sys"
+    assert run(tmp_path, modules, imports, "rules.run") == "imported\nFalse\n"
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(("named", "warnings"), [("", 1), ("Own and", 0)])
+def test_a_subclass_of_the_script_that_a_call_lacks_causes_a_warning(tmp_path, named, warnings):
+    (tmp_path / "rules.py").write_text(RULES)
+    text = SCRIPT.format(
+        imports="rules\n    class Own(rules.Rule): pass\n    import sys",
+        call=f"lambda: {named} rules.below(rules.Rule)",
+    )
+    done = script(tmp_path, text)
+    assert done.stdout == ("[]\n" if warnings else "['Own']\n")
+    assert done.stderr.count("Warning") == done.stderr.count("Rule.__subclasses__() lacks __main__.Own") == warnings
+
+
+@pytest.mark.parametrize(
+    "base",
+    [
+        "class Rule:\n def __init_subclass__(kind): NAMES.append(kind.__name__)",
+        "class Meta(type):\n def __init__(kind, name, bases, _): NAMES.extend([name] * len(bases))\n"
+        "class Rule(metaclass=Meta): pass",
+    ],
+)
+def test_a_modules_hook_has_its_effect_once_for_a_class_of_the_script(tmp_path, base):
+    imports = "rules\n    class Own(rules.Rule): pass\n    import sys"
+    assert run(tmp_path, {"rules": f"NAMES = []\n{base}"}, imports, "lambda: Own and rules.NAMES") == "['Own']\n"

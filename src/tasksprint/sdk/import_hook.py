@@ -14,11 +14,12 @@ class ImportHook:
     """Executes a module inside the context that `around` returns for it.
 
     That happens if `has_name` accepts the module's name, and then `has_spec` accepts what the other finders have found.
+    A context that yields True has put another module into `sys.modules`, so this one is not executed.
     """
 
     def __init__(
         self,
-        around: Callable[[str], AbstractContextManager[None]],
+        around: Callable[[str], AbstractContextManager[bool | None]],
         has_name: Callable[[str], bool],
         has_spec: Callable[[ModuleSpec], bool] = bool,
     ) -> None:
@@ -55,7 +56,7 @@ def being_imported() -> set[str]:
 class _Loader:
     """Stands in for a module's loader until the module is executed. A loader may be shared, so it is not changed."""
 
-    def __init__(self, spec: ModuleSpec, around: Callable[[str], AbstractContextManager[None]]) -> None:
+    def __init__(self, spec: ModuleSpec, around: Callable[[str], AbstractContextManager[bool | None]]) -> None:
         self._spec, self._loader, self._around = spec, spec.loader, around
 
     def __getattr__(self, name: str) -> Any:
@@ -64,5 +65,6 @@ class _Loader:
     def exec_module(self, module: ModuleType) -> None:
         assert self._loader is not None
         module.__loader__ = self._spec.loader = self._loader
-        with self._around(self._spec.name):
-            self._loader.exec_module(module)
+        with self._around(self._spec.name) as is_replaced:
+            if not is_replaced:
+                self._loader.exec_module(module)

@@ -21,6 +21,7 @@ from tasksprint.worker import lifecycle, settings
 from tasksprint.worker.caller_code import context, script
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.imported_modules import ImportedModules
+from tasksprint.worker.caller_code.script_classes import ScriptClasses
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
 from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
@@ -69,7 +70,8 @@ class Worker:
         self._caller: str | None = None
         self._code = UserCode(self._folder)
         self._imported = ImportedModules(self._code, self._scripts_environment)
-        self._script = script.Script(given.raw, self._imported.value, self._importing_script)
+        classes = ScriptClasses(self._imported.defining_class)
+        self._script = script.Script(given.raw, self._imported.value, self._importing_script, classes)
         self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self._context: Blob | None = None
         self._table: Blob = ""

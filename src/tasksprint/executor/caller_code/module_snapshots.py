@@ -21,10 +21,10 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
+from tasksprint.worker.caller_code.subclass_lists import Name
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout, transient
-from tasksprint.worker.pickling.by_value import NAMED
-from tasksprint.worker.pickling.bytecode import ANY_CLASS
+from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -41,6 +41,7 @@ class ModuleSnapshots:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self.of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
+        self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -55,6 +56,7 @@ class ModuleSnapshots:
         # The user modules and the script's globals to which the snapshot refers.
         self._base_modules: set[str] = set()
         self._base_names: set[str] = set()
+        self._early_classes = [name for name, it in vars(sys.modules["__main__"]).copy().items() if _has_hook(it)]
         self._leaf_bytes, self._covered = 0, set[str]()
         # The pickled changes, with empty data if there are none. Its modules and names include those of the snapshot.
         self.changes = Pickled(b"", [])
@@ -102,12 +104,6 @@ class ModuleSnapshots:
         if self._extend(roots, are_imported=True):
             self._publish()
 
-    def include_classes(self) -> None:
-        """Send the script's classes with each call, because a module may find them without their names."""
-        if ANY_CLASS not in self._base_names:
-            self._base_names.add(ANY_CLASS)
-            self._publish()
-
     def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:
         """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to."""
         if not self._base:
@@ -125,8 +121,9 @@ class ModuleSnapshots:
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
-        nodes, cleared = self._objects.nodes, script.cleared_caches()
+        nodes = self._objects.nodes
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
+        cached = [(it, nodes[it].value) for it in records if it in nodes and type(nodes[it].value) is CachedFunction]
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         hints = Hints(
             uses,
@@ -140,7 +137,9 @@ class ModuleSnapshots:
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             of_initializer=self.of_initializer,
             seeded=script.seeded_modules(),
-            cleared={it for it in records if it in nodes and id(nodes[it].value) in cleared},
+            cache_sizes={it: each.cache_info().currsize for it, each in cached if each.__module__ in modules},
+            subclasses=self.subclasses,
+            early_classes=self._early_classes,
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -286,6 +285,11 @@ class ModuleSnapshots:
     def _uploads_of(self, records: Iterable[Record]) -> dict[int, Shared]:
         numbers = (each.content[1] for each in records if each.kind == graph.LEAF)
         return {number: self._uploads[number] for number in numbers if isinstance(number, int)}
+
+
+def _has_hook(value: Any) -> bool:
+    """Return whether a value is a class whose creation has run code of the user's modules."""
+    return issubclass(type(value), type) and any(may_be_user_module(str(it.__module__)) for it in makers_of(value))
 
 
 def _has_data(record: Record) -> bool:

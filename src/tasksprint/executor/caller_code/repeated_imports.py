@@ -52,8 +52,6 @@ def repeated_imports(script: ScriptCode, modules: UserModules) -> dict[str, set[
             waiting += [*imports, (name.rpartition(".")[0], "", False)]  # Importing a module runs its package too.
         if hosts := hosts - {name, "", "tasksprint", "__main__"}:
             found.setdefault(name, set()).update(hosts)
-    for name, hosts in modules.with_subclasses(script.in_functions).items():
-        found.setdefault(name, set()).update(hosts if may_be_user_module(name) else ())
     # A user module that is not sent cannot be imported by a call, and so cannot be a host.
     needed = {name for name in found for it in found[name] if it in modules.pinned or not may_be_user_module(it)}
     return {name: found[name] for name in list(sys.modules) if name in needed}

@@ -26,7 +26,6 @@ from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner, route_to
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
 from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.by_value import CachedFunction
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import (
     CONTAINER_ITEMS,
@@ -42,7 +41,6 @@ from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
 POSITIONS = object()  # In `assigned_fields`, the field of a container whose items may have moved.
-_CLEAR = ("cache_clear",)
 _MOVING_METHODS = {each.__name__ for each in (list.clear, list.insert, list.pop, list.remove, list.reverse, list.sort)}
 
 
@@ -127,12 +125,6 @@ class ScriptCode:
 
     def changed_among(self, ids: Set[int]) -> dict[int, bool]:
         return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
-
-    def cleared_caches(self) -> set[int]:
-        """Return the `id` of each cached function of the user's whose results the running code may have dropped."""
-        codes = (Code(code, scope) for code, scope in self.called if "cache_clear" in code.co_names)
-        found = (code.value_of(it.path[:-1]) for code in codes for it in code.effects if it.path[1:][-1:] == _CLEAR)
-        return {id(it) for it in found if type(it) is CachedFunction and may_be_user_module(it.__module__)}
 
     def _called(self, limit: int) -> Iterator[Code]:
         return islice(called_from(self._running()), len(self.own_codes) + limit)

@@ -129,8 +129,7 @@ class ScriptGlobals:
             return _EMPTY
         with self._lock, ExitStack() as stack:
             stack.callback(self._new_parts.clear)
-            roots |= changes.names if has_modules else set()
-            needed = self._reach(roots, checked)
+            needed = self._reach(roots | changes.names if has_modules else roots, checked)
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned

@@ -18,10 +18,10 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, ORDER, PACKAGES, Imports, install
+from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, START, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 STANDALONE_PACKAGE_BYTES = 4 * MIB  # The size limit for a package that is embedded in a MapReduce job's file.
 
@@ -47,11 +47,11 @@ class ScriptImports:
         while is_growing:
             snapshots.include(modules.pinned, generation=1 + modules.reloads)
             self._repeated = repeated_imports(snapshots.script, modules)
-            repeated = filter(may_be_user_module, self._repeated)
-            is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *repeated})
+            snapshots.subclasses = modules.subclasses(snapshots.script.in_functions)
+            homes = {home for each in snapshots.subclasses.values() for home, _ in each}.intersection(sys.modules)
+            extending = filter(may_be_user_module, [*self._repeated, *homes])
+            is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
-        if not modules.with_subclasses(set()).keys().isdisjoint(SCRIPT_NAMES):
-            snapshots.include_classes()
         if self.sends_settings:
             libraries = sorted(settings.LIBRARIES & sys.modules.keys() - self._settings.keys())
             self._settings |= {name: _pickled_settings(name) for name in libraries}
@@ -81,8 +81,7 @@ class ScriptImports:
         ]
         for name, first in needed_first(repeated, script, self.modules).items():
             late[FIRST + name] = first, frozenset()
-        if order[1:]:
-            late[ORDER] = order, frozenset(direct.intersection(order))
+        late |= {START + name: ([start], frozenset()) for name, start in self.modules.cycle_starts().items()}
         if snapshot or has_loggers:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import marshal
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
@@ -20,6 +21,7 @@ from tasksprint.executor.caller_code.imported_code import (
     imported_code,
     read_source,
 )
+from tasksprint.worker.caller_code.subclass_lists import METHOD, Name, name_of
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import bytecode
 from tasksprint.worker.pickling.module_locations import (
@@ -98,21 +100,28 @@ class UserModules:
         """Return whether the code of one of these modules uses a global or an attribute with this name."""
         return any(name in bytecode.names_in(each.code) for each in self._imported.values() if each.code)
 
-    def with_subclasses(self, names: Set[str]) -> dict[str, set[str]]:
-        """Return the other modules that define subclasses of these modules' classes, each with the bases' modules.
+    def subclasses(self, names: Set[str]) -> dict[Name, list[Name]]:
+        """Return the subclasses of these modules' classes, if they or the script's `names` have `__subclasses__`."""
+        modules = self._imported.items() if METHOD in names or self.mentions(METHOD) else ()
+        values = ((name, it) for name, each in modules for it in list(vars(each.module).values()))
+        kinds = (it for name, it in values if issubclass(type(it), type) and it.__module__ == name)
+        return {name_of(it): list(map(name_of, found)) for it in kinds if (found := type.__subclasses__(it))}
 
-        They matter only if `__subclasses__` is used in these modules, or is among the script's `names`.
-        """
-        found: dict[str, set[str]] = {}
-        for name, each in (
-            self._imported.items() if "__subclasses__" in names or self.mentions("__subclasses__") else ()
-        ):
-            kinds = (it for it in list(vars(each.module).values()) if issubclass(type(it), type))
-            for home in {
-                str(sub.__module__) for it in kinds if it.__module__ == name for sub in type.__subclasses__(it)
-            }:
-                found.setdefault(home, set()).update({name} - {home})
-        return found
+    def cycle_starts(self) -> dict[str, str]:
+        """Return the modules whose imports lead to one that has ended later, each with the last of those."""
+        importers, found = defaultdict[str, set[str]](set), dict[str, str]()
+        for name, each in self._imported.items():
+            namespace = vars(each.module)
+            imports = bytecode.imported_by(each.code, namespace.get("__package__") or "") if each.code else ()
+            # A statement under `if TYPE_CHECKING:` has not assigned its variable.
+            for full_name in (it for it, variable in imports if variable == "*" or variable in namespace):
+                importers[full_name if full_name in sys.modules else full_name.rpartition(".")[0]].add(name)
+        for start in (it for it in reversed(list(sys.modules)) if it in self._imported and it not in found):
+            found[start], waiting = start, [start]
+            for name in waiting:
+                waiting += (new := importers[name] - found.keys())
+                found |= dict.fromkeys(new, start)
+        return {name: start for name, start in found.items() if name != start}
 
     def import_graph(self) -> dict[str, frozenset[str]]:
         """Return the modules that each of these imports at its top level, and its own package."""

@@ -12,14 +12,13 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code import user_code
-from tasksprint.worker.caller_code.import_retries import FailedImport
+from tasksprint.worker.caller_code import subclass_lists, user_code
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
@@ -30,8 +29,8 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
-ORDER = "$order"  # It has the user's modules in the order of `sys.modules`, and those that the script itself imports.
 FIRST = "$first "  # The entry `FIRST + name` has the imports to repeat before the module of that name.
+START = "$start "  # The entry `START + name` has the module at which the script has entered that one's import cycle.
 KEPT = "$kept "  # The entry `KEPT + name` has the libraries that the script has used before that module's import.
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
@@ -151,6 +150,7 @@ class ImportedModules:
                 for name in filter(is_ready, list(self._records.roots)):
                     self._state.compare(name)
                 self._state.run_setups()
+        subclass_lists.complete(self._records.hints.subclasses, self._code.modules, lambda: self._user_imports > 0)
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
@@ -176,6 +176,11 @@ class ImportedModules:
             notices.withdraw(UNREPEATED.format(function))
         self.catch_up()
 
+    def defining_class(self, name: str, version: int) -> AbstractContextManager[None]:
+        """Undo what a module's metaclass or `__init_subclass__` does in the block, if the records include that."""
+        is_included = version == 1 and name in self._records.hints.early_classes and not self._user_imports
+        return self._keeping_state(rewinds=False) if is_included else nullcontext()
+
     @contextmanager
     def _working(self) -> Iterator[None]:
         """Keep the imports in the block from starting the same work again."""
@@ -192,7 +197,7 @@ class ImportedModules:
                 continue
             self._repeated.add(name)
             error = self._import(name, rewinds=True)
-            if error and name not in self._code.modules:  # `_succeeds_again` retries only the user's modules.
+            if error and name not in self._code.modules:  # `_succeeds_with_changes` retries only the user's modules.
                 for host in filter(self._is_ready, [*self._records.roots]):
                     self._state.compare(host)
                 error = self._import(name, rewinds=False)
@@ -237,7 +242,33 @@ class ImportedModules:
             settings.write(name, before.get(name, self._settings[name]))
 
     @contextmanager
-    def _importing(self, name: str) -> Iterator[None]:
+    def _importing(self, name: str) -> Iterator[bool]:
+        is_outermost = not self._user_imports
+        with nullcontext() if (is_replaced := self._enters_cycle(name)) else self._as_in_script(name):
+            yield is_replaced
+        if name in self.imports.settings and name not in self._settings:
+            self._apply_settings(name)
+        # The comparison waits for the user's other imports, which may still fill this module's registries.
+        if is_outermost:
+            self._module_count = 0
+            self.catch_up(just_imported=name)
+
+    def _enters_cycle(self, name: str) -> bool:
+        """Import a module's cycle from where the script has, and return whether that has replaced the module.
+
+        If `app` imports `models` at its end, and that has `from app import db`, the import must start at `app`.
+        """
+        starts = [each for each in self.imports.late.get(START + name, [()])[0] if each not in sys.modules]
+        if not starts or _is_complete(name):
+            return False
+        empty = sys.modules.pop(name)
+        with suppress(Exception, SystemExit):  # The module may not need the other, or else it fails in the same way.
+            import_module(starts[0])
+        return sys.modules.setdefault(name, empty) is not empty
+
+    @contextmanager
+    def _as_in_script(self, name: str) -> Iterator[None]:
+        """Execute a module in the block, in the state that it may have found in the script."""
         is_outermost, late = not self._user_imports, self.imports.late.get(name)
         with ExitStack() as stack:
             if self.loggers.is_guarding and self._precedes_first_call(name):
@@ -254,15 +285,9 @@ class ImportedModules:
                 self._prepare_late_import(name, *late)
             try:
                 yield
-            except (Exception, SystemExit) as error:
-                if not self._succeeds_again(name, error):
+            except (Exception, SystemExit):
+                if not self._succeeds_with_changes(name):
                     raise
-        if name in self.imports.settings and name not in self._settings:
-            self._apply_settings(name)
-        # The comparison waits for the user's other imports, which may still fill this module's registries.
-        if is_outermost:
-            self._module_count = 0
-            self.catch_up(just_imported=name)
 
     def _prepare_late_import(self, module: str, earlier: Sequence[str], used: frozenset[str]) -> None:
         """Set the globals that the script may have changed before it imported a module that reads them."""
@@ -274,32 +299,22 @@ class ImportedModules:
             self._state.assign_early(name, changed[name])
         self._own_values.note_early(module, changed)
 
-    def _succeeds_again(self, module: str, error: BaseException) -> bool:
-        """Retry an import that has failed, and return whether that succeeds."""
-        # Only the outermost import is retried, because an importing module may have caught this error in the script.
-        importers = (being_imported() & self._code.modules.keys()) - {module, self._just_imported}
-        if importers or module not in self._code.modules:
-            return False
-        order, direct = self.imports.late.get(ORDER, ((), frozenset()))
-        failed = FailedImport(module, error, order, self._code.modules)
-        start = failed.start_of_cycle()
-        if start or not (has_succeeded := self._succeeds_with_changes(module)):
-            start = start or failed.importer(direct)
-            has_succeeded = bool(start) and failed.succeeds_from(start)
-        gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
-        return has_succeeded
-
     def _succeeds_with_changes(self, module: str) -> bool:
-        """Run a module again, with the script's changes. Return whether there are any, and that succeeds.
+        """Run a module whose import has failed again, with the script's changes. Return whether that succeeds.
 
         The first try goes without them, because they include the module's own effects and the script's later changes.
         """
+        # Only the outermost import is retried, because an importing module may have caught this error in the script.
+        importers = (being_imported() & self._code.modules.keys() & sys.modules.keys()) - {module, self._just_imported}
+        if importers or module not in self._code.modules:
+            return False
         sent = {name: self._records.sent_globals(name) for name in filter(self._is_ready, self._records.roots)}
         with suppress(Exception, SystemExit):
             if changed := [name for name in sent if self._state.assign_early(name, sent[name], is_retry=True)]:
                 self._own_values.note_early(module, {it: sent[it] for it in changed if it in self._code.modules})
                 failed: Any = sys.modules[module]
                 failed.__loader__.exec_module(failed)
+                gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
                 return True
         return False
 

@@ -278,7 +278,7 @@ class ModuleState:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
-        elif not (record.is_whole or number in self._files.moved):
+        elif not (record.is_whole or number in self._files.moved or self._is_memo(number)):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]
 
@@ -442,8 +442,14 @@ class ModuleState:
     def _fill(self, number: int, old: Record | None) -> None:
         """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
         record, value = self._applied[number], self._objects[number]
-        if old is None and number in self._records.hints.cleared:
-            value.cache_clear()
+        sizes = self._records.hints.cache_sizes
+        if (
+            old is None
+            and number in sizes
+            and type(value) is by_value.CachedFunction
+            and value.cache_info().currsize > sizes[number]
+        ):
+            value.cache_clear()  # The script has done so, since its import has filled the cache too.
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)
@@ -585,7 +591,7 @@ class ModuleState:
     # --- Values that belong to this process ---
 
     def _is_memo(self, number: int) -> bool:
-        users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), dict)
+        users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), (dict, *layout.WEAK_DICTS))
         if self._records.hints.changed_results.get(number):  # The script has configured one of its items.
             return False
         return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))

@@ -10,7 +10,7 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
@@ -118,7 +118,10 @@ class Hints(NamedTuple):
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
     seeded: Mapping[str, Collection[str]] = {}  # For "random" and "numpy", the modules that it imports after a seed.
-    cleared: Collection[int] = ()  # The cached functions whose `cache_clear` it calls.
+    cache_sizes: Mapping[int, int] = {}  # The number of results in each of the user's cached functions.
+    # If the user's code lists subclasses, the module and the name of each class, and of its subclasses.
+    subclasses: Mapping[tuple[str, str], Sequence[tuple[str, str]]] = {}
+    early_classes: Collection[str] = ()  # Its classes that a module's code has helped to create, before any record.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -56,6 +56,7 @@ class Script:
         open_input: Callable[[int], tuple[Any, blobs.Buffers]],
         module_object: Callable[[int], Any],
         undoing: Undoing,
+        classes: ScriptClasses,
     ) -> None:
         """Create an empty module.
 
@@ -68,7 +69,7 @@ class Script:
         self._loaded: dict[str, tuple[bytes, Any]] = {}  # The globals loaded so far: name → (digest, value).
         self._parts: dict[str, dict[int, Any]] = {}  # The objects in each global that others may refer to.
         self._borrowers: dict[str, set[str]] = {}  # For each global, those that refer to it or to its parts.
-        self.classes = ScriptClasses()
+        self.classes = classes
         self._fallbacks: dict[str, bytes] = {}
         self._searched: dict[str, Any] = {}  # The value for which each `ResolvingName` has been made.
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.

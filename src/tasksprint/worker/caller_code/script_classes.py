@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from functools import reduce
 from types import ModuleType
 from typing import Any
@@ -14,7 +15,9 @@ _IMPORTED = 0  # The version of a class that an import of the script has created
 
 
 class ScriptClasses:
-    def __init__(self) -> None:
+    def __init__(self, defining: Callable[[str, int], AbstractContextManager[None]]) -> None:
+        """`defining` returns the context in which a version of a class is built."""
+        self._defining = defining
         self._each: dict[str, tuple[int, type, dict[str, bytes]]] = {}  # The version, class and attributes' digests.
 
     def __contains__(self, name: str) -> bool:
@@ -32,7 +35,8 @@ class ScriptClasses:
         if name in self._each and self._each[name][0] == _IMPORTED:
             self._each[name] = (version, *self._each[name][1:])
         if name not in self._each or self._each[name][0] != version:
-            self._each[name] = (version, by_value.build_class(make, arguments), {})
+            with self._defining(name, version):
+                self._each[name] = (version, by_value.build_class(make, arguments), {})
         return self._each[name][1]
 
     def update(self, name: str, attributes: dict[str, tuple[bytes, Any]]) -> None:

@@ -255,10 +255,14 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
     return skeleton, (meta, name, bases, namespace)
 
 
+def makers_of(kind: type) -> list[type]:
+    """Return the metaclass, and the base classes whose code runs when a class is created."""
+    return [type(kind), *(each for each in kind.__mro__[1:] if "__init_subclass__" in vars(each))]
+
+
 def is_generated(kind: type) -> bool:
     """Return whether a third-party metaclass or base class has taken part in creating a class."""
-    makers = [type(kind), *(each for each in kind.__mro__[1:] if "__init_subclass__" in vars(each))]
-    homes = {each.__module__.partition(".")[0] for each in makers}
+    homes = {each.__module__.partition(".")[0] for each in makers_of(kind)}
     return bool(homes - sys.stdlib_module_names - {*SCRIPT_NAMES})
 
 
