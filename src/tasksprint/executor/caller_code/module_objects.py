@@ -197,10 +197,9 @@ class ModuleObjects:
             return graph.LEAF
         is_member = issubclass(kind, Enum) and holder.value is kind
         # A descriptor may keep its values under weak keys. Elsewhere, those are a cache.
-        is_store = (
-            kind is WeakKeyDictionary and hasattr(type(holder.value), "__set__") and len(value) <= layout.ITEMS_MAX
-        )
-        is_registry = (is_store or kind is WeakValueDictionary) and not node.is_internal
+        is_store = kind is WeakKeyDictionary and hasattr(type(holder.value), "__set__")
+        is_registry = kind is WeakValueDictionary or (is_store and len(value) <= layout.ITEMS_MAX)
+        is_registry &= not node.is_internal
         if kind in (ContextVar, threading.local) or is_member or is_registry:  # These can only be changed in place.
             return graph.OBJECT
         if kind is tuple:

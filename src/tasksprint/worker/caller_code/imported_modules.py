@@ -18,11 +18,12 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code import subclass_lists, user_code
+from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
+from tasksprint.worker.caller_code.subclass_lists import SubclassLists
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
@@ -61,6 +62,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
+        self._subclasses = SubclassLists(lambda: self._user_imports > 0)
         self.loggers = ScriptLoggers()
         self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
@@ -150,7 +152,7 @@ class ImportedModules:
                 for name in filter(is_ready, list(self._records.roots)):
                     self._state.compare(name)
                 self._state.run_setups()
-        subclass_lists.complete(self._records.hints.subclasses, self._code.modules, lambda: self._user_imports > 0)
+        self._subclasses.prepare(self._records.hints.subclasses, self._code.modules)
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
@@ -262,8 +264,10 @@ class ImportedModules:
         if not starts or _is_complete(name):
             return False
         empty = sys.modules.pop(name)
-        with suppress(Exception, SystemExit):  # The module may not need the other, or else it fails in the same way.
+        try:
             import_module(starts[0])
+        except (Exception, SystemExit):  # The module either catches this error too, or fails with it.
+            sys.modules[name] = empty
         return sys.modules.setdefault(name, empty) is not empty
 
     @contextmanager

@@ -23,34 +23,38 @@ def name_of(kind: type) -> Name:
     return str(kind.__module__).replace(SPAWNED, "__main__"), kind.__qualname__
 
 
-def complete(
-    of_script: Mapping[Name, Sequence[Name]], modules: Container[str], is_importing: Callable[[], bool]
-) -> None:
-    """Prepare the imported classes that have more subclasses in the script. Only the `modules` can be imported."""
+class SubclassLists:
+    def __init__(self, is_importing: Callable[[], bool]) -> None:
+        self._is_importing = is_importing
+        self._of_script: Mapping[Name, Sequence[Name]] = {}
+        self._modules: Container[str] = ()
 
-    def listed(kind: type) -> list[type]:
-        expected = list(of_script.get(name_of(kind), ()))
+    def prepare(self, of_script: Mapping[Name, Sequence[Name]], modules: Container[str]) -> None:
+        """Prepare the imported classes that have more subclasses in the script. Only the `modules` can be imported."""
+        self._of_script, self._modules = of_script, modules
+        for name in of_script:
+            kind: Any = layout.global_at(*name)
+            if not issubclass(type(kind), type) or any(METHOD in vars(each) for each in kind.__mro__):
+                continue  # This includes a metaclass, since `type` is one of its bases.
+            if not vars(kind).get("_is_protocol") and self._lacking(kind):  # A protocol would require the attribute.
+                layout.set_field(kind, METHOD, classmethod(self._listed))
+
+    def _listed(self, kind: type) -> list[type]:
         # An import has seen only the earlier subclasses in the script too. `isinstance` also calls this for an ABC.
-        if is_importing() or METHOD not in sys._getframe(1).f_code.co_names:
+        if self._is_importing() or METHOD not in sys._getframe(1).f_code.co_names:
             return type.__subclasses__(kind)
-        for module in (module for module, _ in _lacking(kind, expected) if module in modules):
+        for module, _ in self._lacking(kind):
             with suppress(Exception, SystemExit):
-                import_module(module)
-        for module, name in _lacking(kind, expected)[:1]:
+                if module in self._modules:
+                    import_module(module)
+        for module, name in self._lacking(kind)[:1]:
             notices.warn(
                 f"{kind.__qualname__}.__subclasses__() lacks {module}.{name} in the workers: name that class in the "
                 "call's function, or create it in an initializer"
             )
-        return sorted(type.__subclasses__(kind), key=lambda each: [*expected, name_of(each)].index(name_of(each)))
+        order = {name: at for at, name in enumerate(self._of_script.get(name_of(kind), ()))}
+        return sorted(type.__subclasses__(kind), key=lambda each: order.get(name_of(each), len(order)))
 
-    for name, expected in of_script.items():
-        kind: Any = layout.global_at(*name)
-        # In a metaclass or a protocol, the attribute would have another meaning.
-        is_plain = issubclass(type(kind), type) and not (issubclass(kind, type) or vars(kind).get("_is_protocol"))
-        if is_plain and (METHOD in vars(kind) or _lacking(kind, expected)):
-            layout.set_field(kind, METHOD, classmethod(listed))
-
-
-def _lacking(kind: type, expected: Sequence[Name]) -> list[Name]:
-    present = set(map(name_of, type.__subclasses__(kind)))
-    return [each for each in expected if each not in present]
+    def _lacking(self, kind: type) -> list[Name]:
+        present = set(map(name_of, type.__subclasses__(kind)))
+        return [each for each in self._of_script.get(name_of(kind), ()) if each not in present]
