@@ -220,11 +220,30 @@ def test_a_subclass_of_the_script_that_a_call_lacks_causes_a_warning(tmp_path, n
 @pytest.mark.parametrize(
     "base",
     [
-        "class Rule:\n def __init_subclass__(kind): NAMES.append(kind.__name__)",
+        "class Rule:\n def __init_subclass__(kind): NAMES.append(kind.__name__); Rule.count += 1\n count = 0\n"
+        "def names(_): return NAMES * Rule.count",
+        "IDS = {}\nclass Rule:\n def __init_subclass__(kind): IDS[id(kind)] = [kind.__name__]\n"
+        "def names(kind): return IDS[id(kind)]",
         "class Meta(type):\n def __init__(kind, name, bases, _): NAMES.extend([name] * len(bases))\n"
-        "class Rule(metaclass=Meta): pass",
+        "class Rule(metaclass=Meta): pass\ndef names(_): return NAMES",
     ],
 )
 def test_a_modules_hook_has_its_effect_once_for_a_class_of_the_script(tmp_path, base):
     imports = "rules\n    class Own(rules.Rule): pass\n    import sys"
-    assert run(tmp_path, {"rules": f"NAMES = []\n{base}"}, imports, "lambda: Own and rules.NAMES") == "['Own']\n"
+    assert run(tmp_path, {"rules": f"NAMES = []\n{base}"}, imports, "rules.names, Own") == "['Own']\n"
+
+
+def test_an_import_that_has_started_the_calls_is_not_repeated(tmp_path):
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(one).result())"
+    (tmp_path / "lab.py").write_text(f"import tasksprint\ndef one(): return 1\ndef run():\n {call}")
+    (tmp_path / "job.py").write_text("import lab\nlab.run()")
+    done = script(tmp_path, "import job")
+    assert (done.stdout, done.stderr) == ("1\n", "")
+
+
+def test_all_threads_of_a_call_find_the_subclasses(tmp_path):
+    rules = RULES + "def run():\n with futures.ThreadPoolExecutor() as pool: return [*pool.map(below, [Rule] * 3)]"
+    modules = {"rules": f"from concurrent import futures\n{rules}"}
+    modules["rule_a"] = "import rules, time\ntime.sleep(0.1)\nclass A(rules.Rule): pass"
+    imports = "rules\n    __import__('rule_' + 'a')\n    import sys"
+    assert run(tmp_path, modules, imports, "rules.run") == f"{[['A']] * 3}\n"

@@ -236,13 +236,13 @@ def test_a_repeated_import_that_cannot_succeed_runs_at_most_twice(tmp_path):
     ("lines", "rate"),
     [
         ("for each in [lab.rate]: each.cache_clear()", 2),
-        ("lab.reset(); lab.rate(1)", 2),
+        ("lab.reset()", 2),
         ("if not lab.SIZE: lab.rate.cache_clear()", 1),
     ],
 )
 def test_a_cache_that_the_import_fills_is_cleared_if_the_script_clears_it(tmp_path, lines, rate):
     lab = "import functools\nSIZE = 1\n@functools.cache\ndef rate(number): return number * SIZE\nFIRST = rate(1)\n"
-    (tmp_path / "lab.py").write_text(lab + "rate(2)\ndef reset(): rate.cache_clear()")
+    (tmp_path / "lab.py").write_text(lab + "def reset(): rate.cache_clear()")
     call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.rate, 1).result(), lab.rate(1))"
     done = script(tmp_path, f"import lab, tasksprint\nlab.SIZE = 2\n{lines}\n{call}")
     assert (done.stdout, done.stderr) == (f"{rate} {rate}\n", "")

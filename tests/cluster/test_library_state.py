@@ -366,4 +366,4 @@ def test_a_receiver_of_the_script_causes_a_warning_unless_the_initializer_connec
         with tasksprint.Executor(1, initializer=start) as ex: print(ex.submit(lambda: lab.SIGNAL.send()).result())
     """
     done = run(tmp_path, text)
-    assert (done.stdout, done.stderr.count("shelf.Signal with receive does not")) == (f"{output}\n", output == "[]")
+    assert (done.stdout, done.stderr.count("only the script has connected receive")) == (f"{output}\n", output == "[]")

@@ -53,6 +53,11 @@ def being_imported() -> set[str]:
     return found
 
 
+def is_complete(name: str) -> bool:
+    """Return False while any thread is importing a module."""
+    return not getattr(getattr(sys.modules.get(name), "__spec__", None), "_initializing", False)
+
+
 class _Loader:
     """Stands in for a module's loader until the module is executed. A loader may be shared, so it is not changed."""
 

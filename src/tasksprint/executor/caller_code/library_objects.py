@@ -5,11 +5,9 @@ from __future__ import annotations
 import os
 import sys
 from itertools import repeat
-from types import FunctionType, MethodType
 from typing import Any, NamedTuple
-from weakref import ReferenceType
 
-from tasksprint.worker.pickling.layout import global_at, objects_in, once_per_class, own_dict
+from tasksprint.worker.pickling.layout import global_at, once_per_class, own_dict
 from tasksprint.worker.pickling.module_locations import NOT_LIBRARIES, is_library
 
 # The module of each global, by `id`. The index is built on demand, and each entry is verified on use.
@@ -45,14 +43,6 @@ def place_of(value: Any) -> Place | None:
     while global_at(module.rpartition(".")[0], name) is value:
         module = module.rpartition(".")[0]
     return Place(module, "", name) if name else None
-
-
-def weakly_held_functions(container: Any) -> list[Any]:
-    """Return the functions and methods to which a list or a dict has weak references, directly or in its tuples."""
-    items = objects_in(container) if type(container) in (list, dict) else []
-    parts = (it for each in items for it in (each if type(each) is tuple else [each]))
-    targets = (each() for each in parts if issubclass(type(each), ReferenceType))
-    return [each for each in targets if type(each) in (FunctionType, MethodType)]
 
 
 @once_per_class

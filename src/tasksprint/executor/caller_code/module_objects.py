@@ -19,11 +19,12 @@ from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, Un
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from tasksprint.executor.caller_code.library_objects import Place, place_of, weakly_held_functions
+from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.script_classes import name_in
+from tasksprint.worker.caller_code.weak_receivers import receivers_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
@@ -66,6 +67,7 @@ class Described:
     parts: list[int] = field(default_factory=list)  # The records that it refers to.
     modules: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)  # The script's globals.
+    receivers: list[str] = field(default_factory=list)  # The functions that are connected to a signal.
     pickled: tuple[bytes, blobs.Buffers] | None = None
 
 
@@ -77,7 +79,6 @@ class ModuleObjects:
         self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
         self.script = ScriptCode()
-        self.unrepeated: set[tuple[str, str]] = set()  # As in `ModuleUses`, for the script's receivers of signals.
         self._has_script = has_script
         self._roots: dict[Any, int] = {}
         self._unvisited: deque[int] = deque()
@@ -282,7 +283,8 @@ class ModuleObjects:
             # The private parts that a library manages must stay consistent with each other.
             private, is_whole = {step for step in fields if str(step).startswith("_")}, False
             own = set() if _is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
-            unsent = (private - own) | self._weak_fields(value)
+            weak = receivers_in(value) if _is_of_library(value) else {}
+            found.receivers, unsent = [it for each in weak.values() for it in each], (private - own) | weak.keys()
             fields = {step: it for step, it in fields.items() if step not in unsent}
         elif kind == graph.OBJECT:
             found.parts.append(content := self._number(type(value), number, "__class__"))
@@ -299,18 +301,6 @@ class ModuleObjects:
         is_internal = node.hides_parts if kind == graph.FUNCTION else node.is_internal
         found.record = Record(kind, signature, node.parent, node.step, content, fields, is_whole, is_internal)
         return found
-
-    def _weak_fields(self, value: Any) -> set[Step]:
-        """Return the fields in which a library's object has weak references to functions, as a signal has.
-
-        Those cannot be sent, so a worker must keep the receivers that its own imports connect.
-        """
-        fields = layout.fields_of(value) if _is_of_library(value) else {}
-        found = {step: targets for step, each in fields.items() if (targets := weakly_held_functions(each))}
-        of_script = (it.__name__ for each in found.values() for it in each if it.__module__ in SCRIPT_NAMES)
-        for name in set(of_script) - self.script.in_functions:  # Otherwise an initializer may connect it.
-            self.unrepeated.add((type(value).__module__.partition(".")[0], f"{type(value).__name__} with {name}"))
-        return set(found)
 
     def _may_be_changed(self, node: NumberedObject) -> bool:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""

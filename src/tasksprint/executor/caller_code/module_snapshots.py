@@ -137,9 +137,10 @@ class ModuleSnapshots:
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             of_initializer=self.of_initializer,
             seeded=script.seeded_modules(),
-            cache_sizes={it: each.cache_info().currsize for it, each in cached if each.__module__ in modules},
+            empty_caches={it for it, each in cached if each.__module__ in modules and not each.cache_info().currsize},
             subclasses=self.subclasses,
             early_classes=self._early_classes,
+            receivers={number: each.receivers for number, each in self._base.items() if each.receivers},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -156,10 +157,6 @@ class ModuleSnapshots:
         """Return the path by which a worker finds an object, or "" if it would lack an attribute of the script's."""
         path = transient.file_of(handle)
         return path if path and (id(handle), None) not in self.script.assigned_fields else ""
-
-    def unrepeated(self) -> list[tuple[str, str]]:
-        """Return the libraries that the script has changed in a way that cannot be sent, each with the cause."""
-        return sorted(self.script.uses.unrepeated | self._objects.unrepeated)
 
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():

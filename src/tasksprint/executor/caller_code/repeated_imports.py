@@ -18,6 +18,7 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import code_on_disk
 from tasksprint.executor.caller_code.script_code import ScriptCode, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
+from tasksprint.sdk.import_hook import is_complete
 from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 from tasksprint.worker.settings import REGISTRIES
@@ -54,7 +55,8 @@ def repeated_imports(script: ScriptCode, modules: UserModules) -> dict[str, set[
             found.setdefault(name, set()).update(hosts)
     # A user module that is not sent cannot be imported by a call, and so cannot be a host.
     needed = {name for name in found for it in found[name] if it in modules.pinned or not may_be_user_module(it)}
-    return {name: found[name] for name in list(sys.modules) if name in needed}
+    # An import that is still in progress has led to this call, so repeating it would make the call again.
+    return {name: found[name] for name in list(sys.modules) if name in needed and is_complete(name)}
 
 
 def needed_first(

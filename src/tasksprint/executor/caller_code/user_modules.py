@@ -21,6 +21,7 @@ from tasksprint.executor.caller_code.imported_code import (
     imported_code,
     read_source,
 )
+from tasksprint.sdk.import_hook import is_complete
 from tasksprint.worker.caller_code.subclass_lists import METHOD, Name, name_of
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import bytecode
@@ -110,7 +111,7 @@ class UserModules:
     def cycle_starts(self) -> dict[str, str]:
         """Return the modules whose imports lead to one that has ended later, each with the last of those."""
         importers, found = defaultdict[str, set[str]](set), dict[str, str]()
-        for name, each in self._imported.items():
+        for name, each in (it for it in self._imported.items() if is_complete(it[0])):
             namespace = vars(each.module)
             imports = bytecode.imported_by(each.code, namespace.get("__package__") or "") if each.code else ()
             # A statement under `if TYPE_CHECKING:` has not assigned its variable.

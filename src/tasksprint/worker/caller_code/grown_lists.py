@@ -26,13 +26,13 @@ class GrownLists:
         is_longer = start < len(items) and layout.is_same_atom([*old.fields.values()], [*new.fields.values()][:start])
         if any(each is layout.MISSING for each in items):
             return False
-        if is_longer and start < len(own) and _can_extend(own, start, lacking := _without(items, own)):
+        if is_longer and start < len(own) and _can_extend(own, start, lacking := without(items, own)):
             own += lacking
         elif number in self._additions:
-            own[:] = _without(self._additions[number], items) + items
+            own[:] = without(self._additions[number], items) + items
         else:
             return False
-        self._additions[number] = _without(own, items)
+        self._additions[number] = without(own, items)
         return True
 
 
@@ -42,7 +42,7 @@ def _can_extend(own: list[Any], start: int, lacking: list[Any]) -> bool:
     return not lacking or (are_definitions and {*map(layout.signature, own)}.isdisjoint(map(layout.signature, lacking)))
 
 
-def _without(items: list[Any], others: list[Any]) -> list[Any]:
+def without(items: list[Any], others: list[Any]) -> list[Any]:
     """Return the items that are left if each of the others cancels one that is like it."""
     counts, left = Counter(map(_likeness, others)), []
     for each in items:
@@ -52,6 +52,8 @@ def _without(items: list[Any], others: list[Any]) -> list[Any]:
 
 
 def _likeness(value: Any) -> Hashable:
+    if layout.is_atom(value):
+        return repr(value)
     if type(value) is FunctionType and not (value.__closure__ or value.__defaults__ or value.__kwdefaults__):
         return value.__code__, id(value.__globals__)
     return trial_copies.digest(value) or id(value)

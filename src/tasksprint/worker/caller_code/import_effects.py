@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -10,6 +11,8 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.counterparts import Counterparts
+from tasksprint.worker.caller_code.grown_lists import without
+from tasksprint.worker.caller_code.related_values import may_be_address
 from tasksprint.worker.pickling import layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
@@ -56,6 +59,25 @@ class ImportEffects:
                 restorer()
             for number in (it for it, fields in after.items() if fields is not before[it]):
                 self.restore(number, before[number])
+
+    @contextmanager
+    def not_doubled(self) -> Iterator[None]:
+        """Undo only what the block counts or appends again. An entry under an `id`, for example, must stay."""
+        own = self._own
+        sequences = [(each, list(each)) for each in own.objects.values() if type(each) in (list, deque)]
+        holders = [(own.objects[it], layout.fields_of(own.objects[it])) for it in own.originals if it in own.objects]
+        yield
+        for value, earlier in (each for each in sequences if len(each[0]) > len(each[1])):
+            added = without(without(list(value), earlier), earlier)
+            value.clear()
+            value.extend(earlier + added)
+        for value, fields in holders:
+            now = layout.fields_again(value, fields)
+            for step in (it for it in fields if now is not fields and not isinstance(it, int)):
+                old, new = pair = fields[step], now.get(step, MISSING)
+                # A blank value may be the flag of a setup that the block has run.
+                if new is not old and all(map(layout.is_atom, pair)) and old and not may_be_address(new):
+                    layout.set_field(value, step, old)
 
     def _package_of(self, number: int) -> str:
         root = self._own.records[self._own.records.path(number)[0]]

@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from tasksprint.sdk.import_hook import ImportHook, being_imported
+from tasksprint.sdk.import_hook import ImportHook, being_imported, is_complete
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -93,7 +93,7 @@ class ImportedModules:
 
     def _is_ready(self, name: str) -> bool:
         """Return whether a module's code has run. Its import counts as complete only after `_importing` ends."""
-        return name in sys.modules and (name == self._just_imported or _is_complete(name))
+        return name in sys.modules and (name == self._just_imported or is_complete(name))
 
     def _is_inside_import(self, ignored: str = "") -> bool:
         """Return whether this thread is repeating an import that the script has made.
@@ -111,7 +111,7 @@ class ImportedModules:
     def _precedes_first_call(self, name: str) -> bool:
         """Return whether the script imported a module before its first call, and this is not a reload of it."""
         has_package = name.partition(".")[0] in (self._first_packages or ())
-        return has_package and self._is_in_script(name) and not _is_complete(name)
+        return has_package and self._is_in_script(name) and not is_complete(name)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -121,6 +121,7 @@ class ImportedModules:
         """Compare the objects that cannot be sent, and that a call may have filled, with the script's."""
         self._state.reopened.report()
         self._state.rows.report()
+        self._state.receivers.report()
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""
@@ -179,9 +180,9 @@ class ImportedModules:
         self.catch_up()
 
     def defining_class(self, name: str, version: int) -> AbstractContextManager[None]:
-        """Undo what a module's metaclass or `__init_subclass__` does in the block, if the records include that."""
+        """Keep a module's metaclass or `__init_subclass__` from counting a class that the records already include."""
         is_included = version == 1 and name in self._records.hints.early_classes and not self._user_imports
-        return self._keeping_state(rewinds=False) if is_included else nullcontext()
+        return self._state.import_effects.not_doubled() if is_included else nullcontext()
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -261,7 +262,7 @@ class ImportedModules:
         If `app` imports `models` at its end, and that has `from app import db`, the import must start at `app`.
         """
         starts = [each for each in self.imports.late.get(START + name, [()])[0] if each not in sys.modules]
-        if not starts or _is_complete(name):
+        if not starts or is_complete(name):
             return False
         empty = sys.modules.pop(name)
         try:
@@ -299,7 +300,7 @@ class ImportedModules:
         for name in earlier if changed else ():
             with suppress(Exception):
                 import_module(name)
-        for name in filter(_is_complete, changed):
+        for name in filter(is_complete, changed):
             self._state.assign_early(name, changed[name])
         self._own_values.note_early(module, changed)
 
@@ -321,10 +322,6 @@ class ImportedModules:
                 gc.collect()  # Until then, `__subclasses__` lists the classes of the first try too.
                 return True
         return False
-
-
-def _is_complete(name: str) -> bool:
-    return not getattr(getattr(sys.modules.get(name), "__spec__", None), "_initializing", False)
 
 
 def understood(context: Any) -> Any:

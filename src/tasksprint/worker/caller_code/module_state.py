@@ -35,6 +35,7 @@ from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
+from tasksprint.worker.caller_code.weak_receivers import MissingReceivers
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
@@ -57,6 +58,7 @@ class ModuleState:
         self.import_effects = ImportEffects(own, self._copy_of)
         self._flags = SetupFlags(own_values.users)
         self._lists = GrownLists()
+        self.receivers = MissingReceivers(own)
         self.rows = MissingRows(own_values.users)
         self.reopened = ReopenedObjects(own_values.users, own_values.is_like_script)
         self._files = OpenFiles(own_values.changes, own_values.is_local)
@@ -442,14 +444,8 @@ class ModuleState:
     def _fill(self, number: int, old: Record | None) -> None:
         """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
         record, value = self._applied[number], self._objects[number]
-        sizes = self._records.hints.cache_sizes
-        if (
-            old is None
-            and number in sizes
-            and type(value) is by_value.CachedFunction
-            and value.cache_info().currsize > sizes[number]
-        ):
-            value.cache_clear()  # The script has done so, since its import has filled the cache too.
+        if old is None and number in self._records.hints.empty_caches and type(value) is by_value.CachedFunction:
+            value.cache_clear()  # If the import has filled it, the script has cleared it.
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)

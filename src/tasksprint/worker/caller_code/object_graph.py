@@ -118,10 +118,11 @@ class Hints(NamedTuple):
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
     seeded: Mapping[str, Collection[str]] = {}  # For "random" and "numpy", the modules that it imports after a seed.
-    cache_sizes: Mapping[int, int] = {}  # The number of results in each of the user's cached functions.
+    empty_caches: Collection[int] = ()  # The user's cached functions that have no results.
     # If the user's code lists subclasses, the module and the name of each class, and of its subclasses.
     subclasses: Mapping[tuple[str, str], Sequence[tuple[str, str]]] = {}
     early_classes: Collection[str] = ()  # Its classes that a module's code has helped to create, before any record.
+    receivers: Mapping[int, Collection[str]] = {}  # The names of the functions that are connected to each signal.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -7,11 +7,13 @@ gets an attribute `__subclasses__`, which hides the method of `type`, and import
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
+from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import layout, notices
 from tasksprint.worker.pickling.module_locations import SPAWNED
 
@@ -28,10 +30,12 @@ class SubclassLists:
         self._is_importing = is_importing
         self._of_script: Mapping[Name, Sequence[Name]] = {}
         self._modules: Container[str] = ()
+        self._lock = threading.RLock()  # Other threads must wait for the imports of the first.
+        self._known: dict[type, tuple[list[type], list[type]]] = {}  # The real list, and the latest answer for it.
 
     def prepare(self, of_script: Mapping[Name, Sequence[Name]], modules: Container[str]) -> None:
         """Prepare the imported classes that have more subclasses in the script. Only the `modules` can be imported."""
-        self._of_script, self._modules = of_script, modules
+        self._of_script, self._modules, self._known = of_script, modules, {}
         for name in of_script:
             kind: Any = layout.global_at(*name)
             if not issubclass(type(kind), type) or any(METHOD in vars(each) for each in kind.__mro__):
@@ -40,9 +44,20 @@ class SubclassLists:
                 layout.set_field(kind, METHOD, classmethod(self._listed))
 
     def _listed(self, kind: type) -> list[type]:
-        # An import has seen only the earlier subclasses in the script too. `isinstance` also calls this for an ABC.
-        if self._is_importing() or METHOD not in sys._getframe(1).f_code.co_names:
-            return type.__subclasses__(kind)
+        present: list[type] = type.__subclasses__(kind)
+        if (known := self._known.get(kind)) and known[0] == present:
+            return known[1][:]
+        # `isinstance` also calls this for an ABC. An import has seen only the earlier subclasses in the script too.
+        if METHOD not in sys._getframe(1).f_code.co_names or any(it in self._modules for it in being_imported()):
+            return present
+        with self._lock:
+            if self._is_importing():
+                return type.__subclasses__(kind)
+            completed = self._completed(kind)
+            self._known[kind] = type.__subclasses__(kind), completed
+        return completed[:]
+
+    def _completed(self, kind: type) -> list[type]:
         for module, _ in self._lacking(kind):
             with suppress(Exception, SystemExit):
                 if module in self._modules:
