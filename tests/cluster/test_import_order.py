@@ -169,6 +169,12 @@ def test_an_import_that_has_not_run_is_not_part_of_a_cycle(tmp_path):
     assert run(tmp_path, {"app": "DB = 1\nimport models", "models": models}, "app, models", "models.run") == "False\n"
 
 
+def test_a_module_that_the_script_has_reloaded_is_not_the_start_of_a_cycle(tmp_path):
+    modules = {"base": "import sys\nprint('models' in sys.modules)", "models": "import base\ndef run(): return 1"}
+    imports = "importlib, models\n    importlib.reload(models.base)\n    import sys"
+    assert run(tmp_path, modules, imports, "models.run") == "True\nTrue\nTrue\n1\n"
+
+
 def test_a_circular_import_works_inside_a_package(tmp_path):
     (tmp_path / "shop").mkdir()
     modules = {"shop/__init__": "", "shop/app": "DB = ['a']\nfrom .models import run"}

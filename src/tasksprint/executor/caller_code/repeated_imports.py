@@ -84,6 +84,20 @@ def needed_first(
     return found
 
 
+def cycle_starts(modules: UserModules) -> dict[str, str]:
+    """Return for each module in an import cycle the one at which the script has entered it, which has ended last."""
+    imports, importers, found = modules.executed_imports(), defaultdict[str, set[str]](set), dict[str, str]()
+    for name, imported in imports.items():
+        for each in imported:
+            importers[each].add(name)
+    earlier = set(imports)
+    for start in filter(imports.__contains__, reversed(list(sys.modules))):
+        earlier.remove(start)
+        if start not in found and importers[start] & earlier:
+            found |= dict.fromkeys(_reached([start], imports) & _reached([start], importers) & earlier, start)
+    return found
+
+
 def _reached(starts: Iterable[str], edges: Mapping[str, Set[str]]) -> set[str]:
     waiting = list(found := set(starts))
     for name in waiting:

@@ -12,7 +12,7 @@ from typing import Any
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
-from tasksprint.executor.caller_code.repeated_imports import needed_first, repeated_imports
+from tasksprint.executor.caller_code.repeated_imports import cycle_starts, needed_first, repeated_imports
 from tasksprint.executor.caller_code.script_code import current_version, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
@@ -81,7 +81,7 @@ class ScriptImports:
         ]
         for name, first in needed_first(repeated, script, self.modules).items():
             late[FIRST + name] = first, frozenset()
-        late |= {START + name: ([start], frozenset()) for name, start in self.modules.cycle_starts().items()}
+        late |= {START + name: ([start], frozenset()) for name, start in cycle_starts(self.modules).items()}
         if snapshot or has_loggers:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import marshal
 import sys
 import time
-from collections import defaultdict
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
@@ -108,21 +107,15 @@ class UserModules:
         kinds = (it for name, it in values if issubclass(type(it), type) and it.__module__ == name)
         return {name_of(it): list(map(name_of, found)) for it in kinds if (found := type.__subclasses__(it))}
 
-    def cycle_starts(self) -> dict[str, str]:
-        """Return the modules whose imports lead to one that has ended later, each with the last of those."""
-        importers, found = defaultdict[str, set[str]](set), dict[str, str]()
+    def executed_imports(self) -> dict[str, set[str]]:
+        """Return what each complete module has imported at its top. That leaves out a block under `TYPE_CHECKING`."""
+        found = {}
         for name, each in (it for it in self._imported.items() if is_complete(it[0])):
             namespace = vars(each.module)
             imports = bytecode.imported_by(each.code, namespace.get("__package__") or "") if each.code else ()
-            # A statement under `if TYPE_CHECKING:` has not assigned its variable.
-            for full_name in (it for it, variable in imports if variable == "*" or variable in namespace):
-                importers[full_name if full_name in sys.modules else full_name.rpartition(".")[0]].add(name)
-        for start in (it for it in reversed(list(sys.modules)) if it in self._imported and it not in found):
-            found[start], waiting = start, [start]
-            for name in waiting:
-                waiting += (new := importers[name] - found.keys())
-                found |= dict.fromkeys(new, start)
-        return {name: start for name, start in found.items() if name != start}
+            names = (it for it, variable in imports if variable == "*" or variable in namespace)
+            found[name] = {it if it in sys.modules else it.rpartition(".")[0] for it in names}
+        return found
 
     def import_graph(self) -> dict[str, frozenset[str]]:
         """Return the modules that each of these imports at its top level, and its own package."""

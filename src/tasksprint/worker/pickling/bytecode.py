@@ -108,6 +108,7 @@ def direct_imports(code: CodeType, package: str) -> frozenset[str]:
     return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
 
 
+@lru_cache(_CACHED)
 def imported_by(code: CodeType, package: str) -> list[tuple[str, str]]:
     """Return `imported_at` for all instructions. Those after the last import are not decoded, since that is slow."""
     last = 2 * max(code.co_code[::2].rfind(dis.opmap[each]) for each in ("IMPORT_NAME", "IMPORT_FROM"))
