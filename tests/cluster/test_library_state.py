@@ -89,6 +89,13 @@ class Signal:  # As in blinker.
     def connect(self, function): self.receivers[id(function)] = __import__("weakref").ref(function)
     def send(self): return [each()() for each in self.receivers.values()]
 started = Signal()
+class Action:  # As in lark.
+    def __init__(self, name): self.name = name
+Shift = Action("shift")
+class Table:
+    def __init__(self): self.rows = [Shift]
+    def __getstate__(self): return vars(self)
+    def shifts(self): return [each is Shift and each.name for each in self.rows]
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -367,3 +374,8 @@ def test_a_receiver_of_the_script_causes_a_warning_unless_the_initializer_connec
     """
     done = run(tmp_path, text)
     assert (done.stdout, done.stderr.count("only the script has connected receive")) == (f"{output}\n", output == "[]")
+
+
+def test_a_librarys_instance_keeps_its_identity_in_a_pickled_part_of_a_module(tmp_path):
+    (tmp_path / "lab.py").write_text("import shelf\nTABLE = shelf.Table()")
+    compare(tmp_path, "import lab; lab.TABLE.rows *= 2; lab.TABLE.rows[0].name = 'new'", "lab.TABLE.shifts()")

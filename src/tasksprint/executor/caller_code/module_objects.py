@@ -321,6 +321,8 @@ class ModuleObjects:
                     part = self._number(value, number, "")
             if part is None and layout.has_identity(kind):
                 part = self.numbers.get(id(value), self.numbers.get((id(value), _REFERENCE)))
+                if part is None and _may_be_marker(value):  # Its state is sent too, as it would be in a copy.
+                    part = self.number_in_library(value, has_state=True)
             found.parts += [] if part is None else [part]
             return part
 
@@ -344,6 +346,13 @@ def _is_of_library(value: Any) -> bool:
     if (kind := type(value)) is FunctionType:
         return is_library(value.__globals__.get("__name__", ""))
     return kind.__module__ not in _PLAIN_MODULES and kind.__name__ != "Namespace" and is_library(kind.__module__)
+
+
+def _may_be_marker(value: Any) -> bool:
+    """Return whether a library may compare an object by its identity, as lark does with `Shift = Action("Shift")`."""
+    kind: Any = type(value)
+    is_plain = layout.is_open(kind) and kind.__hash__ is object.__hash__ and _is_of_library(value)
+    return is_plain and not layout.has_own_pickling(kind) and all(map(layout.is_atom, layout.fields_of(value).values()))
 
 
 def _marshalled(code: CodeType) -> bytes:
