@@ -5,6 +5,7 @@ Those cannot be sent. A worker keeps the receivers that its own imports connect,
 
 from __future__ import annotations
 
+from collections import Counter
 from types import FunctionType, MethodType
 from typing import Any
 from weakref import ReferenceType
@@ -36,7 +37,7 @@ class MissingReceivers:
         records, objects = self._own.records, self._own.objects
         for number in filter(objects.__contains__, records.hints.receivers.keys() - self._compared):
             self._compared.add(number)
-            present = {it for each in layout.fields_of(objects[number]).values() for it in _functions_in(each)}
-            if missing := set(records.hints.receivers[number]) - present:
+            present = Counter(it for each in layout.fields_of(objects[number]).values() for it in _functions_in(each))
+            if missing := Counter(records.hints.receivers[number]) - present:
                 reason = f"only the script has connected {min(missing)} to it"
                 records.report(number, None, reason, "Connect it in an initializer")
