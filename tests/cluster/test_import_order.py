@@ -253,3 +253,10 @@ def test_all_threads_of_a_call_find_the_subclasses(tmp_path):
     modules["rule_a"] = "import rules, time\ntime.sleep(0.1)\nclass A(rules.Rule): pass"
     imports = "rules\n    __import__('rule_' + 'a')\n    import sys"
     assert run(tmp_path, modules, imports, "rules.run") == f"{[['A']] * 3}\n"
+
+
+def test_the_classes_of_a_factory_are_listed_once(tmp_path):
+    made = "import rules\ndef make():\n class Made(rules.Rule): pass\n return Made\nONE, TWO = make(), make()"
+    assert (
+        run(tmp_path, {"rules": RULES, "made": made}, "rules, made", "rules.below, rules.Rule") == "['Made', 'Made']\n"
+    )

@@ -6,12 +6,12 @@ gets an attribute `__subclasses__`, which hides the method of `type`, and import
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from typing import Any
 
 from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import layout, notices
@@ -36,11 +36,12 @@ class SubclassLists:
     def prepare(self, of_script: Mapping[Name, Sequence[Name]], modules: Container[str]) -> None:
         """Prepare the imported classes that have more subclasses in the script. Only the `modules` can be imported."""
         self._of_script, self._modules, self._known = of_script, modules, {}
-        for name in of_script:
-            kind: Any = layout.global_at(*name)
-            if not issubclass(type(kind), type) or any(METHOD in vars(each) for each in kind.__mro__):
-                continue  # This includes a metaclass, since `type` is one of its bases.
-            if not vars(kind).get("_is_protocol") and self._lacking(kind):  # A protocol would require the attribute.
+        kinds = {name: it for name in of_script if issubclass(type(it := layout.global_at(*name)), type)}
+        if any(len(type.__subclasses__(kind)) > len(of_script[name]) for name, kind in kinds.items()):
+            gc.collect()  # Comparing a class that a function has made leaves a copy behind.
+        for kind in filter(self._lacking, kinds.values()):
+            # A metaclass has the method of `type` among its bases, and a protocol would require the attribute.
+            if not (any(METHOD in vars(each) for each in kind.__mro__) or vars(kind).get("_is_protocol")):
                 layout.set_field(kind, METHOD, classmethod(self._listed))
 
     def _listed(self, kind: type) -> list[type]:
