@@ -284,7 +284,8 @@ class ModuleObjects:
             private, is_whole = {step for step in fields if str(step).startswith("_")}, False
             own = set() if _is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
             weak = receivers_in(value) if _is_of_library(value) else {}
-            found.receivers, unsent = [it for each in weak.values() for it in each], (private - own) | weak.keys()
+            found.receivers = [it for each in weak.values() for it in each]
+            unsent = (private - own) | weak.keys()
             fields = {step: it for step, it in fields.items() if step not in unsent}
         elif kind == graph.OBJECT:
             found.parts.append(content := self._number(type(value), number, "__class__"))

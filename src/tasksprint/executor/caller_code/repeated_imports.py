@@ -68,10 +68,8 @@ def needed_first(
     """
     if not repeated:
         return {}
-    imports, importers, found = modules.import_graph(), defaultdict[str, set[str]](set), dict[str, list[str]]()
-    for name, imported in imports.items():
-        for each in {*imported, *(each.partition(".")[0] for each in imported)}:
-            importers[each].add(name)
+    imports, found = modules.import_graph(), dict[str, list[str]]()
+    importers = _inverted({name: {*each, *(it.partition(".")[0] for it in each)} for name, each in imports.items()})
     positions = defaultdict(int, zip(list(sys.modules), count()))  # The order in which the imports have ended.
     pauses = [max(positions[module_of(script.imports[at][0])] for at in run) for run in script.pauses if run]
     for name, hosts in repeated:
@@ -85,16 +83,21 @@ def needed_first(
 
 
 def cycle_starts(modules: UserModules) -> dict[str, str]:
-    """Return for each module in an import cycle the one at which the script has entered it, which has ended last."""
-    imports, importers, found = modules.executed_imports(), defaultdict[str, set[str]](set), dict[str, str]()
-    for name, imported in imports.items():
-        for each in imported:
-            importers[each].add(name)
-    earlier = set(imports)
+    """Map each module of an import cycle to the one that the script imported first. That import has ended last."""
+    imports, found = modules.executed_imports(), dict[str, str]()
+    importers, earlier = _inverted(imports), set(imports)
     for start in filter(imports.__contains__, reversed(list(sys.modules))):
         earlier.remove(start)
         if start not in found and importers[start] & earlier:
             found |= dict.fromkeys(_reached([start], imports) & _reached([start], importers) & earlier, start)
+    return found
+
+
+def _inverted(edges: Mapping[str, Set[str]]) -> defaultdict[str, set[str]]:
+    found = defaultdict[str, set[str]](set)
+    for source, targets in edges.items():
+        for each in targets:
+            found[each].add(source)
     return found
 
 

@@ -20,6 +20,7 @@ from tasksprint.executor.caller_code.imported_code import (
     imported_code,
     read_source,
 )
+from tasksprint.executor.caller_code.script_code import module_of
 from tasksprint.sdk.import_hook import is_complete
 from tasksprint.worker.caller_code.subclass_lists import METHOD, Name, name_of
 from tasksprint.worker.caller_code.user_code import Module
@@ -114,7 +115,7 @@ class UserModules:
             namespace = vars(each.module)
             imports = bytecode.imported_by(each.code, namespace.get("__package__") or "") if each.code else ()
             names = (it for it, variable in imports if variable == "*" or variable in namespace)
-            found[name] = {it if it in sys.modules else it.rpartition(".")[0] for it in names}
+            found[name] = set(map(module_of, names))
         return found
 
     def import_graph(self) -> dict[str, frozenset[str]]:

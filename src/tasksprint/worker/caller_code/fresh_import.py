@@ -120,7 +120,8 @@ def answer() -> None:
             import_module(name)
         except (Exception, SystemExit):
             required.append(inputs.last_read)
-    modules = {name: sys.modules[name] for name in names if name in sys.modules}  # A later import may bring one in.
+    # A module in an import cycle may fail on its own, and then be imported by a later one.
+    modules = {name: sys.modules[name] for name in names if name in sys.modules}
     read = [*inputs.files], inputs.variables, required
     seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(it.values(), 0) for name, it in inputs.hashing.items()}
     seen |= {graph.REFUSED: {}} if inputs.has_refused else {}

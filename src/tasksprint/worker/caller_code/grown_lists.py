@@ -16,9 +16,7 @@ from tasksprint.worker.pickling import by_value, layout, trial_copies
 
 class GrownLists:
     def __init__(self) -> None:
-        self._additions: dict[
-            int, list[Any]
-        ] = {}  # For each list that has been merged, the items that the script lacks.
+        self._additions: dict[int, list[Any]] = {}  # For each merged list, the items that the script lacks.
 
     def merge(self, number: int, own: list[Any], old: Record, new: Record, fields: dict[layout.Step, Any]) -> bool:
         """Give a list the script's new `fields` without losing its own items. Return False if that is not safe."""
@@ -43,11 +41,13 @@ def _can_extend(own: list[Any], start: int, lacking: list[Any]) -> bool:
 
 
 def without(items: list[Any], others: list[Any]) -> list[Any]:
-    """Return the items that are left if each of the others cancels one that is like it."""
+    """Return the multiset difference of `items` and `others`, in order. Equivalent copies count as equal."""
     counts, left = Counter(map(_likeness, others)), []
     for each in items:
-        counts[key := _likeness(each)] -= 1
-        left += [each] * (counts[key] < 0)
+        if counts[key := _likeness(each)]:
+            counts[key] -= 1
+        else:
+            left.append(each)
     return left
 
 

@@ -62,15 +62,19 @@ class ImportEffects:
 
     @contextmanager
     def not_doubled(self) -> Iterator[None]:
-        """Undo only what the block counts or appends again. An entry under an `id`, for example, must stay."""
+        """Undo the block's changes to counters, and remove the duplicates that it appends to lists.
+
+        Unlike `undone`, this keeps new entries, because one under an `id`, for example, is valid only in this process.
+        """
         own = self._own
         sequences = [(each, list(each)) for each in own.objects.values() if type(each) in (list, deque)]
         holders = [(own.objects[it], layout.fields_of(own.objects[it])) for it in own.originals if it in own.objects]
         yield
         for value, earlier in (each for each in sequences if len(each[0]) > len(each[1])):
-            added = without(without(list(value), earlier), earlier)
+            added = without(list(value), earlier)
+            kept = earlier + without(added, earlier)
             value.clear()
-            value.extend(earlier + added)
+            value.extend(kept)
         for value, fields in holders:
             now = layout.fields_again(value, fields)
             for step in (it for it in fields if now is not fields and not isinstance(it, int)):

@@ -27,6 +27,7 @@ class ImportState:
     def __init__(
         self, assigned_early: Mapping[str, Sequence[Route]], libraries: Iterable[str] = settings.MODULES
     ) -> None:
+        # The order is fixed because this object's pickle is part of the key in `fresh_import.read_once`.
         self._settings = {name: _pickled(settings.read(name)) for name in sorted(libraries) if name in sys.modules}
         self._fields = {name: [(it, _pickled(value_at(it))) for it in each] for name, each in assigned_early.items()}
 

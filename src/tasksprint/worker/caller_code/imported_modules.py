@@ -181,6 +181,7 @@ class ImportedModules:
 
     def defining_class(self, name: str, version: int) -> AbstractContextManager[None]:
         """Keep a module's metaclass or `__init_subclass__` from counting a class that the records already include."""
+        # A later version is a redefinition, whose effects the records may lack.
         is_included = version == 1 and name in self._records.hints.early_classes and not self._user_imports
         return self._state.import_effects.not_doubled() if is_included else nullcontext()
 
@@ -257,19 +258,19 @@ class ImportedModules:
             self.catch_up(just_imported=name)
 
     def _enters_cycle(self, name: str) -> bool:
-        """Import a module's cycle from where the script has, and return whether that has replaced the module.
+        """Start a circular import where the script started it. Return whether that has imported this module too.
 
         If `app` imports `models` at its end, and that has `from app import db`, the import must start at `app`.
         """
         starts = [each for each in self.imports.late.get(START + name, [()])[0] if each not in sys.modules]
         if not starts or is_complete(name):
             return False
-        empty = sys.modules.pop(name)
+        unexecuted = sys.modules.pop(name)
         try:
             import_module(starts[0])
         except (Exception, SystemExit):  # The module either catches this error too, or fails with it.
-            sys.modules[name] = empty
-        return sys.modules.setdefault(name, empty) is not empty
+            sys.modules[name] = unexecuted
+        return sys.modules.setdefault(name, unexecuted) is not unexecuted
 
     @contextmanager
     def _as_in_script(self, name: str) -> Iterator[None]:
@@ -310,6 +311,7 @@ class ImportedModules:
         The first try goes without them, because they include the module's own effects and the script's later changes.
         """
         # Only the outermost import is retried, because an importing module may have caught this error in the script.
+        # A module that `_enters_cycle` has set aside is on the stack, but not in `sys.modules`.
         importers = (being_imported() & self._code.modules.keys() & sys.modules.keys()) - {module, self._just_imported}
         if importers or module not in self._code.modules:
             return False

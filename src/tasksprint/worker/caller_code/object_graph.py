@@ -121,7 +121,8 @@ class Hints(NamedTuple):
     empty_caches: Collection[int] = ()  # The user's cached functions that have no results.
     # If the user's code lists subclasses, the module and the name of each class, and of its subclasses.
     subclasses: Mapping[tuple[str, str], Sequence[tuple[str, str]]] = {}
-    early_classes: Collection[str] = ()  # Its classes that a module's code has helped to create, before any record.
+    # Its classes that have a metaclass or `__init_subclass__` from a user module, and are older than all records.
+    early_classes: Collection[str] = ()
     receivers: Mapping[int, Collection[str]] = {}  # The names of the functions that are connected to each signal.
 
 

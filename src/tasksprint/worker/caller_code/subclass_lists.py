@@ -48,7 +48,8 @@ class SubclassLists:
         present: list[type] = type.__subclasses__(kind)
         if (known := self._known.get(kind)) and known[0] == present:
             return known[1][:]
-        # `isinstance` also calls this for an ABC. An import has seen only the earlier subclasses in the script too.
+        # Import nothing for `isinstance`, which calls this for an ABC. Nor for a module that is being imported, which
+        # saw only the earlier subclasses in the script too.
         if METHOD not in sys._getframe(1).f_code.co_names or any(it in self._modules for it in being_imported()):
             return present
         with self._lock:

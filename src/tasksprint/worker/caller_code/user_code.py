@@ -30,7 +30,7 @@ from tasksprint.sdk.machine_faults import is_disk_error
 from tasksprint.worker.caller_code.moved_paths import MovedPaths
 from tasksprint.worker.pickling import bytecode
 
-UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
+UNPACKED = ".tasksprint-code"  # In the job's working directory, it holds unpacked archives and fresh imports' results.
 
 
 class Module(NamedTuple):
