@@ -260,3 +260,19 @@ def test_the_classes_of_a_factory_are_listed_once(tmp_path):
     assert (
         run(tmp_path, {"rules": RULES, "made": made}, "rules, made", "rules.below, rules.Rule") == "['Made', 'Made']\n"
     )
+
+
+@pytest.mark.parametrize("plugin", ["class Plugin(rules.Rule): pass", "pass"])
+def test_a_call_that_imports_plugins_does_not_collect_garbage_for_each(tmp_path, plugin):
+    load = """
+import gc
+def make(): return type("Made", (Rule,), {})
+FIRST = make()
+def load():
+    gc.disable()
+    second, before = make(), gc.get_stats()[2]["collections"]
+    for at in range(10): __import__(f"plugin{at}")
+    return gc.get_stats()[2]["collections"] - before
+"""
+    modules = {f"plugin{at}": f"import rules\n{plugin}" for at in range(10)}
+    assert int(run(tmp_path, {"rules": RULES + load, **modules}, "rules", "rules.load")) <= 1

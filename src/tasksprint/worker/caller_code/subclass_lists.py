@@ -9,7 +9,7 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 
@@ -32,17 +32,27 @@ class SubclassLists:
         self._modules: Container[str] = ()
         self._lock = threading.RLock()  # Other threads must wait for the imports of the first.
         self._known: dict[type, tuple[list[type], list[type]]] = {}  # The real list, and the latest answer for it.
+        self._survivors: set[int] = set()  # The `_possible_copies` that the latest garbage collection has left.
 
     def prepare(self, of_script: Mapping[Name, Sequence[Name]], modules: Container[str]) -> None:
         """Prepare the imported classes that have more subclasses in the script. Only the `modules` can be imported."""
         self._of_script, self._modules, self._known = of_script, modules, {}
-        kinds = {name: it for name in of_script if issubclass(type(it := layout.global_at(*name)), type)}
-        if any(len(type.__subclasses__(kind)) > len(of_script[name]) for name, kind in kinds.items()):
+        kinds = [it for name in of_script if issubclass(type(it := layout.global_at(*name)), type)]
+        if not self._survivors.issuperset(self._possible_copies(kinds)):
             gc.collect()  # Comparing a class that a function has made leaves a copy behind.
-        for kind in filter(self._lacking, kinds.values()):
+            self._survivors = set(self._possible_copies(kinds))
+        for kind in filter(self._lacking, kinds):
             # A metaclass has the method of `type` among its bases, and a protocol would require the attribute.
             if not (any(METHOD in vars(each) for each in kind.__mro__) or vars(kind).get("_is_protocol")):
                 layout.set_field(kind, METHOD, classmethod(self._listed))
+
+    def _possible_copies(self, kinds: list[type]) -> Iterator[int]:
+        """Yield the `id` of each subclass that may be a surplus copy of one of the script's."""
+        for kind in kinds:
+            present, names = list[type](type.__subclasses__(kind)), self._of_script.get(name_of(kind), ())
+            for each in present if len(present) > len(names) else ():
+                if layout.global_at(*name_of(each)) is not each and name_of(each) in names:
+                    yield id(each)
 
     def _listed(self, kind: type) -> list[type]:
         present: list[type] = type.__subclasses__(kind)
