@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import starmap
+from types import CodeType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -26,11 +28,13 @@ class FieldUsers:
     def is_among(self, route: Route, names: Names) -> bool:
         """Return whether a field may be one of those that the script uses in some way (`Records.uses`)."""
         name = effects.name_of(route[-1])
-        return self.is_meant(route, ((name, owner) for owner in names.get(name, ())))
+        return name in names and self.is_meant(route, ((name, owner) for owner in names[name]))
 
     def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]]) -> bool:
         """Return whether a field may be one of some names, each with its owner."""
         found = {owner for name, owner in used if name == effects.name_of(route[-1])}
+        if len(route) == 2 and any(route[0] in each for each in found):  # This saves a search of all modules.
+            return True
         return bool(found) and any(map(partial(owners.are_related, self._owner(route)), found))
 
     def _owner(self, route: Route) -> Owner:
@@ -88,8 +92,10 @@ class FieldUsers:
         return is_called and any(each.path[0] in parameters for each in block)
 
     def functions_with(self, name: object) -> Iterator[Code]:
-        for module, each in self.code.functions_with(name):
-            yield Code(each, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
+        return starmap(self.in_module, self.code.functions_with(name))
+
+    def in_module(self, module: str, function: CodeType) -> Code:
+        return Code(function, layout.own_dict(sys.modules.get(module)) or {"__name__": module}, {}, self._is_rebound)
 
     def _is_rebound(self, name: Any) -> bool:
         is_global = any(name in bytecode.globals_assigned(each) for _, each in self.code.functions_with(name))

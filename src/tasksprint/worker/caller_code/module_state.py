@@ -76,9 +76,11 @@ class ModuleState:
 
     def look_for(self, numbers: Iterable[int]) -> None:
         """Note the new records of a snapshot, with parents before their children."""
+        roots: dict[int, int] = {}
         for number in numbers:
-            if self._records[number].parent >= 0:
-                self._unlocated[self._records.path(number)[0]].append(number)
+            if (parent := self._records[number].parent) >= 0:
+                roots[number] = roots[parent] if parent in roots else self._records.path(parent)[0]
+                self._unlocated[roots[number]].append(number)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         """Apply the records that differ from the snapshot, and take back earlier changes that are not among them.
@@ -252,7 +254,8 @@ class ModuleState:
         raise _Unavailable(self._failed_imports[name])
 
     def _find(self, number: int) -> None:
-        if number not in self._objects and (root := self._records.path(number)[0]) in self._unlocated:
+        may_be_unlocated = self._unlocated and number not in self._objects
+        if may_be_unlocated and (root := self._records.path(number)[0]) in self._unlocated:
             self._locate(root)
 
     def _obtain(self, number: int) -> Any:
@@ -452,20 +455,19 @@ class ModuleState:
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             self.import_effects.remember(number, own)
-        is_original = self._own.is_original(number)
-        if old is None and is_original and (keys := self._own_values.own_keys(number, own, self._objects)):
+        # `is_original` visits all holders of the object, so it is asked last.
+        has_own_keys = old is None and not own.keys() <= record.fields.keys() and self._own.is_original(number)
+        if has_own_keys and (keys := self._own_values.own_keys(number, own, self._objects)):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
         wanted = dict(record.fields)
         if old is not None:
             wanted = {step: it for step, it in wanted.items() if not layout.is_same_atom(it, old.fields.get(step, own))}
             if any(isinstance(step, int) for step in [*wanted, *(old.fields.keys() - record.fields.keys())]):
                 wanted |= {step: item for step, item in record.fields.items() if not isinstance(step, str)}
-        if is_original:
-            changed = wanted.keys() & self._applied[number].fields.keys()
-            fields = one_time_setups.Fields(
-                number, value, own, changed, old is not None, self._is_sendable, self._is_built
-            )
-            left = one_time_setups.left_to_worker(self._flags, fields)
+        blanks = one_time_setups.blanks(self._records, number, own, wanted.keys() & self._applied[number].fields.keys())
+        if any(blanks) and self._own.is_original(number):
+            fields = one_time_setups.Fields(number, value, own, old is not None, self._is_sendable, self._is_built)
+            left = one_time_setups.left_to_worker(self._flags, fields, *blanks)
             wanted = {step: item for step, item in wanted.items() if step not in left}
             self.rows.with_setups.update(self._own_values.users.route_of(number)[:1] if left else ())
             for step in left:

@@ -8,7 +8,7 @@ with other effects, or one whose flag cannot be copied, is left for the worker t
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import Any, NamedTuple
 
@@ -33,24 +33,25 @@ class Fields(NamedTuple):
     number: int
     holder: Any
     own: dict[Step, Any]
-    changed: Collection[Step]  # The fields to be set. At the first comparison, these are all.
-    is_late: bool  # Whether the script has changed them after that.
+    is_late: bool  # Whether the script has changed it after its first comparison.
     is_sendable: Callable[[int], bool]
     is_built: Callable[[int], bool]  # It builds a new object from its record, and says whether no part is missing.
 
 
-def left_to_worker(setup_flags: SetupFlags, fields: Fields) -> set[Step]:
-    """Return the fields that a setup has filled in the script, and will fill in this worker."""
-    users, (number, holder, own, *_) = setup_flags.users, fields
-    record = users.records[number]
-    steps = {step for step in fields.changed if _has_run(users.records, number, own, step)}
+def blanks(records: graph.Records, number: int, own: dict[Step, Any], among: set[Step]) -> tuple[set[Step], set[Step]]:
+    """Return the fields that only the script has set: those that are blank in this worker, and those that are zero."""
+    steps = {step for step in among if _has_run(records, number, own, step)}
     # A counter or a time that starts at zero is taken for a flag only if it guards a connection.
-    zeros = {it for it in fields.changed if type(own.get(it)) in (int, float) and not own[it] and record.fields[it]}
+    zeros = {it for it in among if type(own.get(it)) in (int, float) and not own[it] and records[number].fields[it]}
     for found in (steps, zeros):
         if len(keys := {step for step in found if type(step) is not str}) > NEW_KEYS_MAX:
             found -= keys
-    if not (steps or zeros):
-        return set()
+    return steps, zeros
+
+
+def left_to_worker(setup_flags: SetupFlags, fields: Fields, steps: set[Step], zeros: set[Step]) -> set[Step]:
+    """Return the fields that a setup has filled in the script, and will fill in this worker, given the `blanks`."""
+    users, (number, holder, own, *_) = setup_flags.users, fields
 
     def flags_at(found: set[Step]) -> list[Flag]:
         return [Flag(number, holder, step, own.get(step, MISSING)) for step in found]

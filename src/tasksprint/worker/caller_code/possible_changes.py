@@ -17,6 +17,8 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.layout import Route, Step
 
+_Store = tuple[str, CodeType, effects.Effect]  # A module, one of its functions, and an effect in that.
+
 
 class Difference(NamedTuple):
     """A field of the object `holder`, which `route` leads to, with the worker's value and the script's."""
@@ -48,6 +50,7 @@ class Difference(NamedTuple):
 class PossibleChanges:
     def __init__(self, records: graph.Records, code: UserCode) -> None:
         self.records, self.code, self.users = records, code, FieldUsers(records, code)
+        self._indexed, self._stores = code.modules, dict[Any, dict[Any, list[_Store]]]()
 
     def is_written(self, field: Difference) -> bool:
         """Return whether the script assigns a field or its global.
@@ -126,14 +129,25 @@ class PossibleChanges:
     def _assigning(self, route: Route, *, by_name: bool = False) -> Iterator[tuple[Code, effects.Effect]]:
         """Yield the functions in use, other than special methods, that may assign a field, and how."""
         words = route[1], effects.name_of(route[-1]), "globals"
-        return (
-            (each, effect)
-            for each in (it for word in words for it in self.users.functions_with(word))
-            if each.scope["__name__"] in sys.modules
-            if not (each.code.co_name.endswith("__") and each.code.co_qualname != each.code.co_name)
-            for effect in _without_aliases(each.code)
-            if self._assigns(each, effect, route, by_name) and self.users.may_have_run(owners.route_to(each))
-        )
+        for stores in filter(None, map(self._stores_in, words)):
+            for module, code, effect in (it for word in words for it in stores.get(word, ()) if it[0] in sys.modules):
+                each = self.users.in_module(module, code)
+                if self._assigns(each, effect, route, by_name) and self.users.may_have_run(owners.route_to(each)):
+                    yield each, effect
+
+    def _stores_in(self, word: Any) -> dict[Any, list[_Store]]:
+        """Return the effects that may store something in the functions with a word, under each name in them."""
+        if self._indexed is not self.code.modules:
+            self._indexed, self._stores = self.code.modules, {}
+        if word not in self._stores:
+            found: dict[Any, list[_Store]] = {}
+            for module, code in self.code.functions_with(word):
+                is_special = code.co_name.endswith("__") and code.co_qualname != code.co_name
+                for each in () if is_special else _stores_of(code):
+                    for name in {*map(effects.name_of, each.path), *each.keywords}:
+                        found.setdefault(name, []).append((module, code, each))
+            self._stores[word] = found
+        return self._stores[word]
 
     def _assigns(self, function: Code, effect: effects.Effect, route: Route, by_name: bool) -> bool:
         (*holder, last), top, name = effect.path, route[1], effects.name_of(route[-1])
@@ -148,7 +162,7 @@ class PossibleChanges:
         if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
             is_dynamic = not graph.DYNAMIC_ACCESS.isdisjoint(holder) or "globals" in holder
             return name in effect.keywords and (is_dynamic or is_in_used_global)
-        if by_name or effect.action not in (effects.ASSIGNS, effects.DROPS):
+        if by_name:
             return False
         # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
         inside = owners.references(function, tuple(holder), [top]) if top in holder and top != name else ()
@@ -156,15 +170,15 @@ class PossibleChanges:
 
 
 @lru_cache(4_096)
-def _without_aliases(function: CodeType) -> list[effects.Effect]:
-    """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
+def _stores_of(function: CodeType) -> list[effects.Effect]:
+    """Return a function's assignments and dropped calls. `for row in ROWS: row[at] = 0` gives `ROWS[...][at] = 0`."""
     found, aliases, local = list[effects.Effect](), dict[Any, list[effects.Path]](), effects.local_variables(function)
     previous_store: object = None  # One assignment is listed once for each alternative of its value.
 
     def meant(path: effects.Path) -> list[effects.Path]:
         return [start + path[1:] for start in aliases.get(path[0], [path[:1]])]
 
-    for each in effects.of(function):
+    for each in (it for it in effects.of(function) if it.action in (effects.ASSIGNS, effects.DROPS)):
         if each.action == effects.ASSIGNS and each.path[-1] == effects.COMPUTED_KEY:
             found += (each._replace(path=path) for path in meant(each.path))
             continue
