@@ -52,8 +52,8 @@ def without(items: list[Any], others: list[Any]) -> list[Any]:
 
 
 def _likeness(value: Any) -> Hashable:
-    if layout.is_atom(value):
-        return repr(value)
+    if layout.is_atom(value):  # `repr` refuses a very long integer.
+        return tuple(map(_likeness, value)) if type(value) is tuple else (hex if type(value) is int else repr)(value)
     if type(value) is FunctionType and not (value.__closure__ or value.__defaults__ or value.__kwdefaults__):
         return value.__code__, id(value.__globals__)
     return trial_copies.digest(value) or id(value)
