@@ -1,7 +1,8 @@
 """The quick check for changed fields notices every change that reading the fields again would."""
 
 from collections import OrderedDict
-from types import SimpleNamespace
+from dataclasses import make_dataclass
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
@@ -28,6 +29,9 @@ CHANGES = [
     ("Plain()", ["it.b = vars(it).pop('a')", "it.a = []", "del it.a", "it.b = 1"]),
     ("SimpleNamespace()", ["it.a = None"]),
     ("Slotted()", ["it.slot = 1"]),
+    ("ModuleType('lab')", ["it.a = 1", "it.__doc__ = ''", "del it.__spec__"]),
+    ("make_dataclass('Kind', ['a'])", ["it.b = 1", "it.__init__.__defaults__ = (1,)"]),
+    ("make_dataclass('Kind', [('a', int, 1)])", ["del it.a", "it.__init__.__defaults__ = (2,)"]),
     ("Items()", ["it.append(1)", "it.a = 1"]),
     ("OrderedDict()", ["it[1] = 1"]),
     ("type('Made', (), {})", ["it.a = 1"]),
@@ -37,6 +41,7 @@ CHANGES = [
 @pytest.mark.parametrize(("value", "change"), [(value, each) for value, changes in CHANGES for each in changes])
 def test_the_earlier_fields_are_returned_only_until_the_object_changes(value, change):
     scope = {each.__name__: each for each in (Plain, Slotted, Items, OrderedDict, SimpleNamespace)}
+    scope.update(ModuleType=ModuleType, make_dataclass=make_dataclass)
     it = scope["it"] = eval(value, scope)
     earlier = layout.fields_of(it)
     assert layout.fields_again(it, earlier) is earlier

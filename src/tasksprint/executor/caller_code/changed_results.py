@@ -22,6 +22,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 ENTERED_MAX = 200  # The number of functions into which such objects are followed.
 # After following this many `return` statements in total, the search follows only a few for each path.
 RESULTS_MAX, RESULTS_PER_PATH = 2_000, 3
+_CHANGING = ASSIGNS, CALLS, DROPS
 
 
 def find(called: Iterable[Code], own_codes: Mapping[CodeType, tuple[Any, bool]], among: Set[int]) -> dict[int, bool]:
@@ -40,7 +41,7 @@ def find(called: Iterable[Code], own_codes: Mapping[CodeType, tuple[Any, bool]],
     for code in called if among else ():
         matters = partial(ids_on, code, code.code in own_codes)
         is_running = code.code in own_codes and own_codes[code.code][1]
-        for effect in code.effects:
+        for effect in (each for each in code.effects if each.action in _CHANGING):
             with suppress(Exception):  # A proxy may raise anything when it is inspected.
                 for path in changes.made_by(code, effect, matters, counts_all=effect.action == DROPS):
                     found |= (ids := matters(path))
@@ -91,7 +92,7 @@ class _Changes:
         elif action == ASSIGNS and _is_augmented(code, effect):
             kind = type(self._ends(code, path)[1])
             yield from [path] if hasattr(kind, "__iadd__") or hasattr(kind, "__ior__") else ()
-        if action not in (CALLS, DROPS) or not any(matters(it) for it in (path[:-1], *effect.arguments) if it):
+        if action == ASSIGNS or not any(matters(it) for it in (path[:-1], *effect.arguments) if it):
             return
         holder, called = self._ends(code, path)
         function, receivers = target(holder, called)
@@ -126,7 +127,7 @@ class _Changes:
             start = function.without_aliases(path)[0]
             return start if start in function.bound and not self.is_copy(function, path) else None
 
-        for each in function.effects:
+        for each in (it for it in function.effects if it.action in _CHANGING):
             names = filter(None, map(parameter_of, self.made_by(function, each, parameter_of, counts_all=counts_all)))
             found.update(name for name in names if counts_all or not _is_bookkeeping(function, each, name))
         return found

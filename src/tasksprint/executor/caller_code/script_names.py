@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from functools import cache, partial
 from types import CodeType
 from typing import Any
 
@@ -24,13 +25,11 @@ def uses_of(script: ScriptCode, names: Collection[Any], modules: Collection[str]
     found = defaultdict[str, dict[Any, set[Owner]]](dict)
     own = ((each, scope) for each, (scope, _) in script.own_codes.items())
     codes = {(each, id(scope)): (each, scope) for each, scope in (*own, *script.called)}
-    is_rebound = _rebound(script).__contains__
+    is_rebound, with_importers = _rebound(script).__contains__, cache(partial(of_global, others=modules))
     for each, scope in (it for it in codes.values() if not _is_generated(*it)):
         for field, used in _uses_in(Code(each, scope, is_rebound=is_rebound), script, names):
             for name, owner in used:  # An owner with one name is a module, because that of a class also has `object`.
-                found[field].setdefault(name, set()).add(
-                    of_global(owner[0], name, modules) if len(owner) == 1 else owner
-                )
+                found[field].setdefault(name, set()).add(with_importers(owner[0], name) if len(owner) == 1 else owner)
     return Uses(**found)
 
 
@@ -45,7 +44,7 @@ def _uses_in(
         used = mentions(code, set(function.co_names).intersection(names))
         yield "mentioned", used
         yield "in_functions", () if has_run else used
-    for effect in code.effects:
+    for effect in (each for each in code.effects if each.action not in (READS, IMPORTS)):
         action, path = effect[:2]
         if action == ASSIGNS and path[1:]:
             assigned = at_end(code, path, names)
@@ -56,7 +55,7 @@ def _uses_in(
         if is_own and path[1:] and (action == DROPS or (action == CALLS and has_run)):
             yield "called", references(code, path[:-1], names)
         # A function of the script may have run without a visible call, as a command of click does.
-        may_expose = action not in (READS, IMPORTS) if is_reached else effect.is_for_effect or action == ASSIGNS
+        may_expose = is_reached or effect.is_for_effect or action == ASSIGNS
         if may_expose and path not in _ONLY_READING:
             for each in (path, *(it for it in effect.arguments if isinstance(it[0], str))):
                 yield "exposed", references(code, each, names)

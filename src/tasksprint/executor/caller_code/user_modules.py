@@ -126,7 +126,9 @@ class UserModules:
     def _find_all(self) -> None:
         earlier, self._imported, self.packages = self._imported, {}, {}
         seen: set[str] = set()
-        waiting = sorted(self._roots)
+        waiting, submodules = sorted(self._roots), dict[str, list[str]]()
+        for name in (each for each in list(sys.modules) if "." in each):
+            submodules.setdefault(name.partition(".")[0], []).append(name)
         while waiting:
             name = waiting.pop()
             if not name or name in seen:
@@ -140,7 +142,7 @@ class UserModules:
             if not location.file and name not in sys.modules:
                 continue
             waiting.append(name.rpartition(".")[0])
-            waiting += self._add_package(name.partition(".")[0])
+            waiting += self._add_package(top := name.partition(".")[0], submodules.get(top, []))
             package = name if location.folders is not None else name.rpartition(".")[0]
             if name in sys.modules:
                 found = self._imported[name] = self._current(name, location, earlier.get(name))
@@ -152,15 +154,14 @@ class UserModules:
                 waiting += self._unimported[location.file]
         self.pinned = {name: each.pinned for name, each in sorted(self._imported.items()) if each.pinned}
 
-    def _add_package(self, top: str) -> Iterable[str]:
-        """Record a top-level package. Return its imported submodules, which a call may import dynamically."""
+    def _add_package(self, top: str, inside: list[str]) -> Iterable[str]:
+        """Record a top-level package. Return those of its imported submodules that a call may import dynamically."""
         location = location_of(top) if top not in self.packages else None
         if location is None:
             return ()
         paths = location.folders if location.folders is not None else (location.file,)
         self.packages[top] = tuple(path for path in paths if is_user_path(path, 0))
-        inside = ((name, module) for name, module in sys.modules.copy().items() if name.startswith(f"{top}."))
-        return [name for name, module in inside if type(getattr(module, "__loader__", None)) is SourceFileLoader]
+        return [it for it in inside if type(getattr(sys.modules.get(it), "__loader__", None)) is SourceFileLoader]
 
     def _current(self, name: str, location: Location, known: _Imported | None) -> _Imported:
         if known is not None and not known.is_reloaded(name) and not known.is_patched():

@@ -52,16 +52,7 @@ class Code:
 
     @cached_property
     def definitions(self) -> dict[str, Effect]:
-        """The first import or assignment of each variable. None of them depends on itself."""
-        found, used = dict[str, Effect](), set[Any]()
-        for each in self.effects:
-            if each.action == effects.IMPORTS:
-                found.setdefault(each.path[1], each)
-            elif each.action == effects.ASSIGNS and each.arguments and not each.path[1:] and each.path[0] not in found:
-                used.add(each.arguments[0][0])
-                if each.path[0] not in used and isinstance(each.arguments[0][0], str):
-                    found[each.path[0]] = each
-        return found
+        return effects.definitions(self.code, self.scope.get("__package__") or "")
 
     @property
     def key(self) -> tuple[Any, ...]:

@@ -98,7 +98,7 @@ def _all_links(module: str) -> Iterator[Link]:
 def _at_import(node: ast.AST) -> Iterator[ast.AST]:
     yield node
     is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    for child in ast.iter_child_nodes(node):
+    for child in _children(node):
         yield from () if is_function and isinstance(child, ast.stmt) else _at_import(child)
 
 
@@ -125,18 +125,20 @@ def _parsed(file: str | None, package: str | None, changed_ns: int | None) -> So
 
 def _blank_local_names(tree: ast.Module) -> list[ast.AST]:
     """Return all nodes, to save the caller a walk."""
+    children = cache(_children)
     waiting: list[tuple[ast.AST, set[str]]] = [(tree, set())]
     for node, local in waiting:
         inner = local
         if isinstance(node, ast.Name) and node.id in local:
             node.id = ""
-        elif isinstance(node, _SCOPES):
+        elif type(node) in _SCOPES:
             # What `:=` assigns in a comprehension belongs to the scope around it.
-            parts = [it.target for it in getattr(node, "generators", ())] or [*ast.iter_child_nodes(node)]
+            parts = [it.target for it in getattr(node, "generators", ())] or [*children(node)]
             for part in parts:
-                nested = ast.walk(part) if isinstance(part, _COMPREHENSIONS) else ()
-                parts += (it.target for it in nested if isinstance(it, ast.NamedExpr))
-                parts += () if isinstance(part, _SCOPES) else ast.iter_child_nodes(part)
+                if type(part) not in _SCOPES:
+                    parts += children(part)
+                elif type(part) in _COMPREHENSIONS:
+                    parts += (it.target for it in ast.walk(part) if isinstance(it, ast.NamedExpr))
             shared = {name for part in parts if isinstance(part, ast.Global) for name in part.names}
             stored = [it for it in parts if isinstance(it, ast.Name) and type(it.ctx) is ast.Store]
             own = {it.id for it in stored} | {it.arg for it in parts if isinstance(it, ast.arg)}
@@ -145,8 +147,13 @@ def _blank_local_names(tree: ast.Module) -> list[ast.AST]:
             for name in stored:
                 name.id = name.id if name.id in shared else ""
         # A default is evaluated outside of its function.
-        waiting += ((it, local if isinstance(it, ast.arguments) else inner) for it in ast.iter_child_nodes(node))
+        waiting += [(it, local if type(it) is ast.arguments else inner) for it in children(node)]
     return [node for node, _ in waiting]
+
+
+def _children(node: ast.AST) -> list[ast.AST]:
+    """Return the children that have fields. The others, such as `ast.Load`, are a third of a tree."""
+    return [] if type(node) in (ast.Name, ast.Constant) else [it for it in ast.iter_child_nodes(node) if it._fields]
 
 
 def _origins(nodes: list[ast.AST], package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
@@ -172,5 +179,5 @@ def _bound_by(node: ast.AST) -> Iterator[str]:
             node = node.value
         yield from [node.id] if isinstance(node, ast.Name) and node.id else ()
     else:
-        for child in ast.iter_child_nodes(node):
+        for child in _children(node):
             yield from _bound_by(child)

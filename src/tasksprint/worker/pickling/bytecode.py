@@ -142,6 +142,7 @@ def has_loop(code: CodeType) -> bool:
     return any("JUMP_BACKWARD" in step.opname for step in dis.get_instructions(code))
 
 
+@lru_cache(256)  # Several analyses read the same functions in turn. Instructions take much more memory than results.
 def steps_of(code: CodeType, end: float = math.inf) -> list[dis.Instruction]:
     steps = takewhile(lambda step: step.offset <= end, dis.get_instructions(code))
     return [step for step in steps if step.opname != "EXTENDED_ARG"]

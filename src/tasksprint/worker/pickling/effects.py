@@ -117,6 +117,20 @@ def _merged(stacks: list[list[_Value]]) -> list[list[_Value]]:
     return [[each[at % len(each)] for each in slots] for at in range(max(map(len, slots), default=1))]
 
 
+@lru_cache(4_096)
+def definitions(code: CodeType, package: str) -> dict[str, Effect]:
+    """Return the first import or assignment of each variable. None of them depends on itself."""
+    found, used = dict[str, Effect](), set[Any]()
+    for each in of(code, package):
+        if each.action == IMPORTS:
+            found.setdefault(each.path[1], each)
+        elif each.action == ASSIGNS and each.arguments and not each.path[1:] and each.path[0] not in found:
+            used.add(each.arguments[0][0])
+            if each.path[0] not in used and isinstance(each.arguments[0][0], str):
+                found[each.path[0]] = each
+    return found
+
+
 def parameters(function: CodeType) -> tuple[str, ...]:
     count = function.co_argcount + function.co_kwonlyargcount
     return function.co_varnames[: count + (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()]
@@ -210,7 +224,7 @@ class _Reader:
             self.stack.append(_NULL if name == "PUSH_NULL" else _Value(((operand,),)))
         elif name in ("LOAD_ATTR", "LOAD_METHOD"):
             (holder,) = self._take(1)
-            self.stack += [*[_NULL] * growth, holder._replace(path=(*holder.path, operand))]
+            self.stack += [*[_NULL] * growth, _Value((*holder.path, operand), holder.inputs)]
         elif name == "BINARY_SUBSCR" or (name, step.argrepr) == ("BINARY_OP", "[]"):
             self.stack.append(self._item(*self._take(2)))
         elif name.startswith(("STORE_", "DELETE_")):
@@ -247,8 +261,8 @@ class _Reader:
         return [self.stack.pop() if self.stack else _Value() for _ in range(count)][::-1]
 
     def _note(self, action: int, path: Path, values: Sequence[_Value] = (), keywords: tuple[str, ...] = ()) -> None:
-        paths = tuple(each.path for each in values if each.path)
-        self.found += (Effect(READS, each, self.lines) for each in paths if isinstance(each[0], str) and each[0])
+        if paths := tuple([each.path for each in values if each.path]):
+            self.found += [Effect(READS, each, self.lines) for each in paths if isinstance(each[0], str) and each[0]]
         if path and (action != READS or (isinstance(path[0], str) and path[0])):
             self.found.append(Effect(action, path, self.lines, _inputs(values), paths, keywords))
 
@@ -301,4 +315,4 @@ class _Reader:
 
 
 def _inputs(values: Sequence[_Value]) -> frozenset[str]:
-    return frozenset[str]().union(*(each.inputs for each in values))
+    return _NULL.inputs.union(*[each.inputs for each in values])

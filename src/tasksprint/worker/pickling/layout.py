@@ -148,8 +148,8 @@ def has_own_pickling(kind: type) -> bool:
 
 def pickling_owners(kind: type) -> list[type]:
     """Return the classes that define how an instance is pickled."""
-    hooks = ("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__")
-    return [each for each in kind.__mro__ if each not in _BASES and any(name in vars(each) for name in hooks)]
+    hooks = {"__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__"}
+    return [each for each in kind.__mro__ if each not in _BASES and not vars(each).keys().isdisjoint(hooks)]
 
 
 def signature(value: Any) -> str:
@@ -232,11 +232,15 @@ def fields_again(value: Any, earlier: dict[Step, Any]) -> dict[Step, Any]:
     """Like `fields_of`, but return `earlier` itself if nothing has changed. That is much faster for common objects."""
     if (kind := type(value)) is list:
         is_same = len(value) == len(earlier) and all(map(is_, value, earlier.values()))
-    elif is_same := kind is dict or _has_only_attributes(kind):
+    elif is_same := kind is dict or kind is ModuleType or _has_only_attributes(kind) or _is_plain_class(value):
         parts = value if kind is dict else own_dict(value)
         is_same = all(map(is_, parts.values(), earlier.values()))
         is_same = is_same and list(zip(parts) if kind is dict else parts) == list(earlier)
     return earlier if is_same or not changed_steps(earlier, found := fields_of(value)) else found
+
+
+def _is_plain_class(value: Any) -> bool:
+    return type(value) is type and not _generated_constructor(own_dict(value))
 
 
 @once_per_class

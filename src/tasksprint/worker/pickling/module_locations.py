@@ -9,6 +9,7 @@ import sys
 from contextlib import suppress
 from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
+from types import ModuleType
 from typing import Any, NamedTuple
 
 SPAWNED = "__mp_main__"  # The script's name in a spawned child of `multiprocessing`, and while a worker imports it.
@@ -24,9 +25,18 @@ class Location(NamedTuple):
 
 def may_be_user_module(name: str) -> bool:
     """Return False if the module is known to be installed, and True otherwise."""
-    if name.partition(".")[0] in _NEVER_USER_MODULES:
-        return False
-    return name not in sys.modules or is_user_module(name, location_of(name))
+    if name not in sys.modules:
+        return name.partition(".")[0] not in _NEVER_USER_MODULES
+    # This is asked for most objects that are sent, so the usual kind of module gets a cached answer.
+    if type(module := sys.modules.get(name)) is ModuleType and type(file := vars(module).get("__file__")) is str:
+        return _is_user_file(name, file)
+    return is_user_module(name, location_of(name))
+
+
+@cache
+def _is_user_file(name: str, file: str) -> bool:
+    """`file` is only part of the cache key, since another module may get the same name."""
+    return is_user_module(name, location_of(name))
 
 
 def is_library(name: str) -> bool:
@@ -79,10 +89,16 @@ def is_user_path(path: str, depth: int) -> bool:
     """
     if "/site-packages/" in path or "/dist-packages/" in path or path.startswith(_installed()):
         return False
-    try:  # A directory with a .dist-info entry was filled by `pip install --target`, so it counts as installed.
-        return not any(entry.endswith(".dist-info") for entry in os.listdir(path.rsplit("/", depth + 1)[0] or "/"))
+    try:
+        return not _has_distributions(folder := path.rsplit("/", depth + 1)[0] or "/", os.stat(folder).st_mtime_ns)
     except OSError:
         return True
+
+
+@cache
+def _has_distributions(folder: str, changed_ns: int) -> bool:
+    """Return whether `pip install --target` has filled a directory. `changed_ns` is only part of the cache key."""
+    return any(entry.endswith(".dist-info") for entry in os.listdir(folder))
 
 
 @cache
