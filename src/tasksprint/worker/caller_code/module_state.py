@@ -137,14 +137,12 @@ class ModuleState:
 
     def _take(self, fields: list[tuple[int, Step]]) -> None:
         """Give fields the script's values, although the comparison has left them alone."""
-        holders = defaultdict(list)
-        for holder, step in ((number, step) for number, each in self._applied.items() for step in each.fields):
-            holders[self._records.part(holder, step)].append((holder, step))
+        applied = set(self._applied)
         for holder, step in fields:  # A leaf or a tuple is made again, so all its holders need the new one.
             for number in (self._records.part(holder, step), holder):
                 if number in self._applied and self._records[number].kind in (graph.LEAF, graph.TUPLE):
+                    fields += (each for each in self._records.holders_of(number) if each[0] in applied)
                     del self._applied[number]
-                    fields += holders[number]
         for holder, step in fields:
             record, own = self._records[holder], layout.fields_of(self._objects[holder])
             if record.kind != graph.TUPLE and step in own:  # The worker's key makes way for the script's.

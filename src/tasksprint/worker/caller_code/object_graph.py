@@ -151,6 +151,7 @@ class Records:
         self.oversized: list[int] = []  # The leaves whose pickles the snapshot leaves out.
         self.is_muted = False
         self._postponed: list[_Report] | None = None
+        self._holders: tuple[object, object, dict[int | None, list[tuple[int, Step]]]] = None, None, {}
 
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
@@ -173,6 +174,16 @@ class Records:
         """Return the record to which a field refers, or None if it holds anything else."""
         item = self[number].fields.get(step)
         return item[0] if type(item) is list and item != KEEP else None
+
+    def holders_of(self, number: int) -> list[tuple[int, Step]]:
+        """Return the records and the fields that refer to a record."""
+        snapshot, changes, found = self._holders
+        if snapshot is not self.snapshot or changes is not self.changes:
+            self._holders = self.snapshot, self.changes, (found := {})
+            for holder, record in {**self.snapshot.records, **self.changes}.items():
+                for step in record.fields:
+                    found.setdefault(self.part(holder, step), []).append((holder, step))
+        return found.get(number, [])
 
     def path(self, number: int) -> tuple[int, list[Step]]:
         """Return the object from which a record was first reached, which is usually a module, and the steps."""

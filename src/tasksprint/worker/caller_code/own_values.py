@@ -285,9 +285,9 @@ class OwnValues:
             return False
         # A large integer may be a `hash`. If this process has the seed 0, only an import with another seed changes it.
         imports = (it for seed in range(1 + is_large) if graph.REFUSED not in (it := self._imported(None, seed)))
+        found = (_field(each, field.route, field.step) for each in imports)
         # This process may have imported the module under a state that the script has set later, such as a log level.
-        steady = None, present, fingerprint(field.other)
-        return any(_field(each, field.route, field.step) not in steady for each in imports)
+        return any(each not in (None, present) and each != fingerprint(field.other) for each in found)
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import sys
 import threading
+from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
@@ -49,8 +50,8 @@ class SubclassLists:
     def _possible_copies(self, kinds: list[type]) -> Iterator[int]:
         """Yield the `id` of each subclass that may be a surplus copy of one of the script's."""
         for kind in kinds:
-            present, names = list[type](type.__subclasses__(kind)), self._of_script.get(name_of(kind), ())
-            for each in present if len(present) > len(names) else ():
+            present, names = list[type](type.__subclasses__(kind)), Counter(self._of_script.get(name_of(kind), ()))
+            for each in present if len(present) > names.total() else ():
                 if layout.global_at(*name_of(each)) is not each and name_of(each) in names:
                     yield id(each)
 

@@ -16,7 +16,7 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, cached_property
 from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from inspect import CO_OPTIMIZED
@@ -74,6 +74,13 @@ def _assign(module: ModuleType, pinned: Module) -> None:
         import_module("tasksprint.worker.pickling.legacy_modules").assign(module, pinned.constants)
 
 
+class _Users(NamedTuple):
+    """For each name, the modules and the functions that have it in them."""
+
+    modules: dict[str, list[str]]
+    functions: dict[str, list[tuple[str, CodeType]]]
+
+
 class UserCode:
     """An import hook that loads user modules from the code that the caller sent, rather than from the files on disk."""
 
@@ -81,7 +88,6 @@ class UserCode:
         """Unpack archives below `folder`, which the job's other nodes on this machine share."""
         self.folder = os.path.join(folder, UNPACKED)
         self.modules: Mapping[str, Module] = {}
-        self._spelling: dict[str, list[str]] = {}  # For each text, the modules whose marshalled code contains it.
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
         self.paths = MovedPaths(self.folder, {})
@@ -100,7 +106,7 @@ class UserCode:
 
     def modules_with(self, name: str) -> Iterator[str]:
         """Yield the modules that use a name, in a function or at their top."""
-        return (it for it in self._containing(name) if name in _names_in(self.modules[it].code))
+        return iter(self._users.modules.get(name, ()))
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
@@ -108,21 +114,30 @@ class UserCode:
 
     def functions_with(self, name: object) -> list[tuple[str, CodeType]]:
         """Return the functions that have a name or a string in them, each after its module."""
-        modules = self._containing(name) if isinstance(name, str) else ()
-        return [(it, each) for it in modules for each in _users_in(self.modules[it].code).get(name, ())]
+        return self._users.functions.get(name, []) if isinstance(name, str) else []
 
-    def _containing(self, text: str) -> list[str]:
-        if text not in self._spelling:
-            encoded = text.encode(errors="ignore")
-            self._spelling[text] = [name for name, each in self.modules.items() if encoded in each.code]
-        return self._spelling[text]
+    @cached_property
+    def _users(self) -> _Users:
+        found = _Users({}, {})
+        for module in (name for name, each in self.modules.items() if each.code):
+            for name in bytecode.names_in(_loaded(self.modules[module].code)):
+                found.modules.setdefault(name, []).append(module)
+            for function in self.functions(module):
+                for name in {*function.co_names, *[each for each in function.co_consts if type(each) is str]}:
+                    found.functions.setdefault(name, []).append((module, function))
+        return found
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the index, whose code objects cannot be pickled for a fresh import."""
+        return {name: each for name, each in vars(self).items() if name != "_users"}
 
     def pin(self, modules: Mapping[str, Module]) -> None:
         for name, module in modules.items():
             self._versions[name] = module.version
             if name in sys.modules and (name not in self.modules or self.modules[name].constants != module.constants):
                 _assign(sys.modules[name], module)
-        self.modules, self._spelling = modules, {}
+        self.modules = modules
+        vars(self).pop("_users", None)
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)
 
@@ -233,21 +248,10 @@ class UserCode:
 
 @cache
 def _functions_in(code: bytes) -> list[CodeType]:
-    return [each for each in bytecode.nested(marshal.loads(code)) if each.co_flags & CO_OPTIMIZED] if code else []
+    return [each for each in bytecode.nested(_loaded(code)) if each.co_flags & CO_OPTIMIZED] if code else []
 
 
-@cache
-def _names_in(code: bytes) -> frozenset[str]:
-    return bytecode.names_in(marshal.loads(code))
-
-
-@cache
-def _users_in(code: bytes) -> dict[object, list[CodeType]]:
-    found: dict[object, list[CodeType]] = {}
-    for function in _functions_in(code):
-        for name in {*function.co_names, *(each for each in function.co_consts if type(each) is str)}:
-            found.setdefault(name, []).append(function)
-    return found
+_loaded = cache(marshal.loads)
 
 
 def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserCode | None:
