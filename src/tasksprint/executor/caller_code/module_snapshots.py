@@ -111,6 +111,9 @@ class ModuleSnapshots:
         records = {number: each.record for number, each in self._base.items()}
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
         steps.update(place.name for place in self.script.uses.assigned)  # The script may have deleted these.
+        nodes = self._objects.nodes
+        leaves = (each.value for each in nodes.values() if each.kind == graph.LEAF)  # Their records list no fields.
+        steps.update(*(self.script.written.intersection(vars(it)) for it in leaves if issubclass(type(it), type)))
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps | graph.DYNAMIC_ACCESS).intersection
@@ -121,7 +124,6 @@ class ModuleSnapshots:
         roots = {each.content[0] for each in records.values() if each.kind == graph.ROOT}
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
-        nodes = self._objects.nodes
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
         cached = [(it, nodes[it].value) for it in records if it in nodes and type(nodes[it].value) is CachedFunction]
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}

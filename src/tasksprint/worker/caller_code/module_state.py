@@ -26,6 +26,7 @@ from typing import Any
 from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.counterparts import Counterparts
+from tasksprint.worker.caller_code.factory_classes import StandIns
 from tasksprint.worker.caller_code.grown_lists import GrownLists
 from tasksprint.worker.caller_code.import_effects import ImportEffects
 from tasksprint.worker.caller_code.memo_dicts import is_memo
@@ -33,6 +34,7 @@ from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
+from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.caller_code.weak_receivers import MissingReceivers
@@ -359,7 +361,7 @@ class ModuleState:
         try:
             if data is None:
                 raise _Unavailable("it is too large")
-            copy = self._load(data)
+            copy = self._load_beside(number, data) if is_first and own is not MISSING else self._load(data)
         except _Unavailable as error:
             if own is MISSING:
                 raise
@@ -368,6 +370,8 @@ class ModuleState:
             is_kept = is_made or self._is_unused_function(number) or self._is_memo(number)
             if not (is_kept or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
+            return own
+        if is_first and copy is own:
             return own
         if own is MISSING:
             return self._own.bind(number, copy)
@@ -394,16 +398,35 @@ class ModuleState:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._own.bind(number, copy)
 
+    def _load_beside(self, number: int, data: Any) -> Any:
+        """Load a leaf that the worker has too. Return the worker's if a copy would only duplicate its classes."""
+        stand_ins, copy = StandIns(own := self._objects[number], self._own.number_of), MISSING
+        try:
+            copy = self._load(data, stand_ins.replacements())
+        except _Unavailable:
+            if not stand_ins.are_used:
+                raise
+        if not stand_ins.are_used:
+            return copy
+        if copy is MISSING or not trial_copies.are_equal(own, copy):
+            return self._load(data)
+        for name, *values in stand_ins.differences():
+            field = Difference(number, self._own_values.users.route_of(number), name, *values)
+            if self._own_values.changes.is_written(field):
+                self._records.report(number, name, "each worker keeps its own version of a class that a function makes")
+        return own
+
     def _copy_of(self, own: Any) -> Any:
         with suppress(Exception):
             return self._load(trial_copies.dumps(own, self._own.number_of)[1])
         return MISSING
 
-    def _load(self, data: Any) -> Any:
+    def _load(self, data: Any, replacements: Mapping[int, Any] = {}) -> Any:
         try:
             pickled, buffers = given.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
             unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
             unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
+            unpickler.replacements = replacements
             return unpickler.load()
         except _Unavailable:
             raise

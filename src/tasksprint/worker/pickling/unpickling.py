@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import pickle
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -21,8 +21,11 @@ _find_rebuild = re.compile(_REBUILD.encode()).search
 class Unpickler(pickle.Unpickler):
     """An unpickler that copies small arrays out of their buffers."""
 
+    replacements: Mapping[int, Any] = {}  # What to use in place of some functions, by their `id`.
+
     def find_class(self, module: str, name: str) -> Any:
         found = super().find_class(module, name)
+        found = self.replacements.get(id(found), found)
         return partial(_owning, found) if name == _REBUILD and module.startswith("numpy.") else found
 
 
