@@ -276,3 +276,28 @@ def load():
 """
     modules = {f"plugin{at}": f"import rules\n{plugin}" for at in range(10)}
     assert int(run(tmp_path, {"rules": RULES + load, **modules}, "rules", "rules.load")) <= 1
+
+
+@pytest.mark.parametrize(
+    ("change", "load"),
+    [
+        ("core.OPTIONS['rate'] = 2", "importlib.import_module(name)"),
+        ("core.configure(2)", "__import__(name)"),
+        ("core.OPTIONS.update(rate=2)", "loader.load(name)"),
+    ],
+)
+def test_a_module_that_a_call_imports_by_a_computed_name_sees_the_scripts_changes(tmp_path, change, load):
+    (tmp_path / "core.py").write_text("OPTIONS = {'rate': 1}\ndef configure(rate): OPTIONS['rate'] = rate")
+    (tmp_path / "step.py").write_text("import core\ndef run(): return core.OPTIONS['rate']")
+    (tmp_path / "loader.py").write_text("from importlib import import_module as load")
+    (tmp_path / "unused.py").write_text("print('imported')\ndef report(): pass")
+    text = f"""
+        import core, importlib, loader, tasksprint, unused
+        {change}
+        def work(name): return {load}.run()
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(work, "step").result())
+        unused.report()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("imported\n2\n", "")

@@ -54,6 +54,7 @@ class ScriptCode:
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
+        self.acted_on: set[Any] = set()  # Those in which it assigns something, or calls something for an effect.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
         self.imports: list[tuple[str, str]] = []  # The full name and the variable of everything that it imports.
         self.pauses: set[range] = set()  # The runs of `imports` that other statements follow.
@@ -188,6 +189,7 @@ class ScriptCode:
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
+                self.acted_on.update(path[:1] if action == ASSIGNS or effect.is_for_effect else ())
                 paths.add(path if action in (ASSIGNS, effects.DROPS) else path[:1])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
