@@ -6,14 +6,13 @@ from tests.cluster.running import script
 from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
 
 LAB = """
-import time
 LISTED, NAMED = [], {{}}
 def register(kind):
     LISTED.append(kind)
     assert NAMED.setdefault(kind.__name__, kind) is kind
 {base}
 def make(name, rate=1, factor=1):
-    return type(Base)(name, (Base,), {{"rate": rate, "made": time.time(), "factor": lambda: factor}})
+    return type(Base)(name, (Base,), {{"rate": rate, "factor": lambda: factor}})
 ALL = [make(f"Kind{{at}}") for at in range({count})]
 Model = make("Made")
 def look(): return len(LISTED), NAMED.get("Made") is Model
@@ -68,3 +67,20 @@ def test_a_change_that_the_workers_class_lacks_is_reported(tmp_path, change, nam
 @pytest.mark.parametrize("change", ["lab.Model.rate = 1", "if not lab.ALL: lab.Model.rate = 2"])
 def test_an_assignment_without_an_effect_is_not_reported(tmp_path, change):
     assert run(tmp_path, "class Base: pass", "ex.submit(lab.look).result()", change=change).stderr == ""
+
+
+@pytest.mark.parametrize("value", ["{}", "types.SimpleNamespace(a={})", "lambda: {}"])
+@pytest.mark.parametrize("held", ["staticmethod(value_)", "property(lambda self: value_)"])
+def test_the_script_can_override_a_registered_class_by_one_of_the_same_name(tmp_path, value, held):
+    base = f"""
+import types
+KINDS, VALUES = {{}}, lambda: [{value.format(1)}, {value.format(9)}]
+class Base:
+    def __init_subclass__(kind): KINDS[kind.__name__] = kind
+def define(value_):
+    class Reader(Base): value = {held}
+define(VALUES()[0])
+def read(): return it() if callable(it := KINDS["Reader"]().value) else getattr(it, "a", it)
+"""
+    done = run(tmp_path, base, "print(ex.submit(lab.read).result())", change="lab.define(lab.VALUES()[1])")
+    assert (done.stdout, done.stderr) == ("9\n", "")

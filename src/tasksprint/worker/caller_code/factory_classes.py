@@ -19,25 +19,27 @@ class StandIns:
 
     def __init__(self, own: Any, number_of: trial_copies.NumberOf) -> None:
         self._own, self._number_of = own, number_of
-        self._state: dict[str, Any] = {}  # The attributes of the script's outermost class, which is filled last.
+        self._states: list[tuple[type, dict[str, Any]]] = []  # Each stand-in, and the script's attributes for it.
         self.are_used = False
 
     def replacements(self) -> dict[int, Any]:
         return {id(by_value.tracked_class): self._find, id(by_value.fill_new_class): self._note_state}
 
-    def differences(self) -> Iterator[tuple[str, Any, Any]]:
-        """If the value is a class, yield each attribute that differs, with the worker's value and the script's."""
-        for name, other in self._state.items() if issubclass(type(self._own), type) else ():
-            own = vars(self._own).get(name, layout.MISSING)
-            if not trial_copies.are_equal(_data_in(own), _data_in(other)):
-                yield name, own, other
+    def differences(self) -> Iterator[tuple[type, str, Any, Any]]:
+        """Yield each class and attribute that may differ, with the worker's value and the script's."""
+        for kind, state in self._states:
+            own = by_value.class_state(kind)
+            for name in own | state:
+                one, other = own.get(name, layout.MISSING), state.get(name, layout.MISSING)
+                if one is not other and not trial_copies.are_equal(_contents(one), _contents(other)):
+                    yield kind, name, one, other
 
     def _find(self, identifier: str, make: object, arguments: tuple[Any, ...]) -> type:
         self.are_used = True
         return self._by_name[arguments[1]]  # All forms of `by_value.skeleton_of` have the name there.
 
     def _note_state(self, kind: type, state: dict[str, Any]) -> None:
-        self._state = state
+        self._states.append((kind, state))
 
     @cached_property
     def _by_name(self) -> dict[str, type]:
@@ -53,9 +55,12 @@ class StandIns:
         return found
 
 
-def _data_in(attribute: Any) -> Any:
-    """Return what can be compared of a class's attribute. For a method, that is its code and its captured constants."""
-    if type(attribute) is FunctionType:
-        captured = (layout.follow(each, ["cell_contents"]) for each in attribute.__closure__ or ())
-        return attribute.__code__.co_code, *filter(layout.is_atom, captured)
-    return attribute if layout.is_atom(attribute) or type(attribute) in (list, dict, set) else None
+def _contents(value: Any, outer: tuple[Any, ...] = ()) -> Any:
+    """Return a value, or a method's code and captured values. `outer` has the functions that have led to it."""
+    if type(value) in (classmethod, staticmethod, property):
+        return _contents(value.fget if type(value) is property else value.__func__, outer)
+    if type(value) is not FunctionType or value in outer:
+        return value
+    code, captured = value.__code__, (layout.follow(each, ["cell_contents"]) for each in value.__closure__ or ())
+    parts = *captured, *(value.__defaults__ or ()), value.__kwdefaults__, *filter(layout.is_atom, code.co_consts)
+    return code.co_code, code.co_names, [_contents(each, (*outer, value)) for each in parts]

@@ -410,11 +410,12 @@ class ModuleState:
             return copy
         if copy is MISSING or not trial_copies.are_equal(own, copy):
             return self._load(data)
-        for name, *values in stand_ins.differences():
+        for kind, name, *values in (differences := list(stand_ins.differences())):
             field = Difference(number, self._own_values.users.route_of(number), name, *values)
-            if self._own_values.changes.is_written(field):
+            if kind is own and self._own_values.changes.is_written(field):
                 self._records.report(number, name, "each worker keeps its own version of a class that a function makes")
-        return own
+        # The script may have overridden an entry of a registry, which the hook of the copy then repeats.
+        return self._load(data) if differences else own
 
     def _copy_of(self, own: Any) -> Any:
         with suppress(Exception):
