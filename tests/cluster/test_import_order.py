@@ -278,26 +278,36 @@ def load():
     assert int(run(tmp_path, {"rules": RULES + load, **modules}, "rules", "rules.load")) <= 1
 
 
+def import_by_name(folder, lines, name="step", named="None"):
+    (folder / "core.py").write_text("OPTIONS = {'rate': 1}")
+    (folder / "step.py").write_text("import core\ndef run(): return core.OPTIONS['rate']")
+    (folder / "other.py").write_text("def run(): return 0")
+    text = f"""
+        import core, importlib, tasksprint
+        {lines}
+        def work(name): return [{named}] and importlib.import_module(name).run()
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(work, {name!r}).result())
+    """
+    return script(folder, text)
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("lines", ["core.OPTIONS['rate'] = 2", "from core import OPTIONS as it; it['rate'] = 2"])
+def test_an_import_by_a_computed_name_that_misses_an_assignment_is_reported(tmp_path, lines):
+    assert "core.OPTIONS['rate'] does not reach the workers" in import_by_name(tmp_path, lines).stderr
+
+
 @pytest.mark.parametrize(
-    ("change", "load"),
+    ("lines", "name", "named", "expected"),
     [
-        ("core.OPTIONS['rate'] = 2", "importlib.import_module(name)"),
-        ("core.configure(2)", "__import__(name)"),
-        ("core.OPTIONS.update(rate=2)", "loader.load(name)"),
+        ("rate = core.OPTIONS['rate']", "step", "None", 1),
+        ("def unused(): core.OPTIONS['rate'] = 2", "step", "None", 1),
+        ("core.OPTIONS['rate'] = 2", "other", "None", 0),
+        ("core.OPTIONS['rate'] = 2", "step", "core", 2),
+        ("import step; step.core.OPTIONS = {'rate': 2}", "step", "None", 2),
     ],
 )
-def test_a_module_that_a_call_imports_by_a_computed_name_sees_the_scripts_changes(tmp_path, change, load):
-    (tmp_path / "core.py").write_text("OPTIONS = {'rate': 1}\ndef configure(rate): OPTIONS['rate'] = rate")
-    (tmp_path / "step.py").write_text("import core\ndef run(): return core.OPTIONS['rate']")
-    (tmp_path / "loader.py").write_text("from importlib import import_module as load")
-    (tmp_path / "unused.py").write_text("print('imported')\ndef report(): pass")
-    text = f"""
-        import core, importlib, loader, tasksprint, unused
-        {change}
-        def work(name): return {load}.run()
-        with tasksprint.Executor(1) as ex:
-            print(ex.submit(work, "step").result())
-        unused.report()
-    """
-    done = script(tmp_path, text)
-    assert (done.stdout, done.stderr) == ("imported\n2\n", "")
+def test_an_import_by_a_computed_name_that_misses_nothing_is_quiet(tmp_path, lines, name, named, expected):
+    done = import_by_name(tmp_path, lines, name, named)
+    assert (done.stdout, done.stderr) == (f"{expected}\n", "")

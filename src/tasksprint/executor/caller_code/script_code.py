@@ -35,6 +35,7 @@ from tasksprint.worker.pickling.layout import (
     length,
     objects_in,
     own_dict,
+    step_text,
 )
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 
@@ -54,7 +55,6 @@ class ScriptCode:
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
-        self.acted_on: set[Any] = set()  # Those in which it assigns something, or calls something for an effect.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
         self.imports: list[tuple[str, str]] = []  # The full name and the variable of everything that it imports.
         self.pauses: set[range] = set()  # The runs of `imports` that other statements follow.
@@ -165,6 +165,18 @@ class ScriptCode:
         )
         return set(filter(may_be_user_module, found))
 
+    def assignments_in_modules(self) -> Iterator[tuple[str, str]]:
+        """Yield each user module inside which the running code assigns something, with the assigned expression."""
+        origins = {variable: name for name, variable in self.imports}
+        stores = ((code, path) for code in self._running() for path in code.stores if path[1:] and path[0] in origins)
+        for code, (variable, *steps) in stores:
+            name, holders = origins[variable], code.objects_on((variable, *steps))[1:-1]
+            module = next((it.__name__ for it in reversed(holders) if type(it) is ModuleType), module_of(name))
+            if module in sys.modules and may_be_user_module(module):
+                start = variable if name.startswith(f"{variable}.") else name  # The former is for `import a.b`.
+                known = takewhile(lambda step: step not in (effects.RESULT, effects.COMPUTED_KEY), steps)
+                yield module, start + "".join(map(step_text, known))
+
     def seeded_modules(self) -> dict[str, set[str]]:
         running, called = self._running(), [Code(*each) for each in self.called]
         return {it.partition(".")[0]: seeded_imports.find(running, called, it) for it in ("random", "numpy.random")}
@@ -189,7 +201,6 @@ class ScriptCode:
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
-                self.acted_on.update(path[:1] if action == ASSIGNS or effect.is_for_effect else ())
                 paths.add(path if action in (ASSIGNS, effects.DROPS) else path[:1])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())

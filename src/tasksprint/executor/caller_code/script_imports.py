@@ -7,7 +7,6 @@ import pickle
 import sys
 import zlib
 from collections.abc import Sequence
-from importlib import import_module
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
@@ -33,7 +32,6 @@ class ScriptImports:
     def __init__(self, owner: Owner | None) -> None:
         self.modules, self.snapshots = UserModules(), ModuleSnapshots(owner)
         self.sends_settings = owner is not None  # Whether the workers get the settings of libraries.
-        self._is_local = owner is not None and owner.is_local
         self._repeated: dict[str, set[str]] = {}
         self._settings: dict[str, bytes] = {}
         self._archives: dict[str, tuple[Any, Archive]] = {}  # By package, with its paths and its modules' versions.
@@ -51,7 +49,7 @@ class ScriptImports:
             self._repeated = repeated_imports(snapshots.script, modules)
             snapshots.subclasses = modules.subclasses(snapshots.script.in_functions)
             homes = {home for each in snapshots.subclasses.values() for home, _ in each}.intersection(sys.modules)
-            extending = filter(may_be_user_module, [*self._repeated, *homes, *self._reachable_by_name()])
+            extending = filter(may_be_user_module, [*self._repeated, *homes])
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
         if self.sends_settings:
@@ -59,17 +57,6 @@ class ScriptImports:
             self._settings |= {name: _pickled_settings(name) for name in libraries}
         self._seen = (script_version, snapshots.version)
         return has_new_code or before != (snapshots.version, self._repeated, len(self._settings))
-
-    def _reachable_by_name(self) -> set[str]:
-        """Return the modules that the script may change, if a call may import a module by a computed name.
-
-        Only local workers can import a module that has not been sent, and so could silently miss its changes.
-        """
-        script = self.snapshots.script
-        importers = (it.__name__ for it in (import_module, __import__) if self._is_local)
-        if not any(name in script.in_functions or self.modules.mentions(name) for name in importers):
-            return set()
-        return {module_of(it) for it, variable in script.imports if variable in script.acted_on} & sys.modules.keys()
 
     def packed(self, store: archives.Store, limit_bytes: int = archives.PACKAGE_BYTES) -> list[Archive]:
         """Return the archives of the packages. One is made again only if one of its modules has changed."""
@@ -102,6 +89,9 @@ class ScriptImports:
             unrepeated.setdefault(module, []).append(
                 f"@{module}.{function[1:]}" if "@" in function else f"{module}.{function}"
             )
+        for module, assigned in script.assignments_in_modules() if self.sends_settings else ():
+            if module not in self.modules.pinned:  # A call may still find it, as with `import_module(name)`.
+                unrepeated.setdefault(module, [assigned])
         return Imports(
             snapshot, self.snapshots.generation, repeated, late, {**self._settings}, unrepeated, reports_draws
         )

@@ -48,6 +48,7 @@ class Imports(NamedTuple):
     late: Mapping[str, tuple[Sequence[str], frozenset[str]]]
     settings: Mapping[str, bytes]  # The pickled settings of each library.
     # For each library, the functions with which the script may have changed it. A decorator starts with "@".
+    # For a user module that is not sent, something that the script assigns in it.
     unrepeated: Mapping[str, Sequence[str]]
     reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
 
