@@ -39,9 +39,9 @@ def _preload(modules: tuple[str, ...]) -> None:
     Startup time matters because a script or command that starts a local cluster waits for its daemons.
     """
     gc.disable()
-    from tasksprint.programs import spare_node
+    from tasksprint.programs import fork_server
 
-    spare_node.start()
+    fork_server.start()
     for module in modules:
         __import__(module)
     gc.freeze()

@@ -80,12 +80,12 @@ class LocalCluster:
         restart_stopped: bool = True,
         trace: Path | None = None,
         client_timeout_ms: int = 0,
-        spare_node: str = "",
+        forked_node: str = "",
         note: Callable[[str], None] = lambda text: None,
     ) -> None:
         self.replicas, self.clients, self.slots = replicas, clients, slots
         self.environment = environment  # Extra environment variables for the daemons.
-        self.spare_node = spare_node  # The module of a Python node that each client starts in advance, if any.
+        self.forked_node = forked_node  # The module of a Python node for which each client has a fork server, if any.
         self.supervise = supervise  # Whether to restart daemons that die.
         # Whether to also restart a daemon that exited cleanly, such as a drained client.
         self.restart_stopped = restart_stopped
@@ -193,8 +193,8 @@ class LocalCluster:
 
     def _start(self, name: str, arguments: list[str]) -> None:
         environment = dict(self.environment or {})
-        if self.spare_node and name.startswith("client") and _sandbox() == "none":
-            environment[inheritance.SPARE_MODULE] = self.spare_node
+        if self.forked_node and name.startswith("client") and _sandbox() == "none":
+            environment[inheritance.FORKED_MODULE] = self.forked_node
         if self.in_memory and self.clients == 1:
             environment[inheritance.TEMPORARY] = str(self.folder)
         self.supervisor.add(SupervisedDaemon(name, arguments, environment))

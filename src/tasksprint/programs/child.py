@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
-from tasksprint.programs import forks, gpus, slurm_allocation, spare_node
+from tasksprint.programs import fork_server, forks, gpus, slurm_allocation
 from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.deadlines import Deadlines
@@ -208,14 +208,14 @@ class ChildProcess:
 
     def _popen(
         self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str] | None
-    ) -> subprocess.Popen[bytes]:
+    ) -> subprocess.Popen[bytes] | fork_server.ForkedNode:
         argv = expanded(command)
         variables = clean_environment(environment)
         where = str(folder)
         if not os.path.isdir(where):
             raise StartError(f"cannot start {argv[0]!r}: its working directory {where} does not exist")
-        if self._sandbox is None and (spare := spare_node.take(argv, where, variables)):
-            return spare
+        if self._sandbox is None and (forked := fork_server.fork(argv, where, variables)):
+            return forked
         if self._sandbox is not None:
             # Check here that the program exists. Otherwise the sandbox would start, and report the error only later.
             if _which(argv[0], where, variables["PATH"]) is None:

@@ -40,44 +40,11 @@ def _serve_node(where: str) -> None:
     from tasksprint.sdk.loading import load
     from tasksprint.sdk.node import Node
 
-    if inheritance.IS_SPARE in os.environ:
-        _wait_as_spare(where)
+    if inheritance.IS_FORK_SERVER in os.environ:
+        from tasksprint.sdk import forking
+
+        forking.serve(where)
     node_loop.serve(load(where, Node))
-
-
-def _wait_as_spare(module: str) -> None:
-    """Run as a node that was started in advance: import its module, then wait for the client to send its settings.
-
-    The settings are the working directory and the environment, which this process then adopts.
-    """
-    import json
-
-    from tasksprint.sdk import inheritance
-
-    __import__(module)
-    size = _read_exactly(inheritance.SPARE_SIZE_BYTES)
-    folder, environment = json.loads(_read_exactly(int.from_bytes(size)))
-    os.chdir(folder)
-    # A Python startup hook (such as `sitecustomize`) has already imported NumPy, which reads its thread limits from the
-    # environment only on import. Restart the interpreter so that the new limits take effect.
-    if "numpy" in sys.modules:
-        os.execve(sys.executable, sys.orig_argv, environment)
-    os.environ.clear()
-    os.environ.update(environment)
-    if not sys.flags.safe_path:
-        sys.path[0] = os.getcwd()
-
-
-def _read_exactly(size: int) -> bytes:
-    """Read exactly `size` bytes from stdin, leaving later messages unread. Raise Closed if the input ends first."""
-    from tasksprint.sdk.streams import Closed
-
-    data = b""
-    while len(data) < size:
-        if not (more := os.read(0, size - len(data))):
-            raise Closed
-        data += more
-    return data
 
 
 def _serve_scheduler(where: str) -> None:

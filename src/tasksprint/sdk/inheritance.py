@@ -13,13 +13,10 @@ DESCRIPTORS = "TASKSPRINT_INHERIT_DESCRIPTORS"  # The comma-separated file descr
 REPLACED = "TASKSPRINT_REPLACED_VARIABLES"
 OPTIONS = "TASKSPRINT_PYTHON_OPTIONS"  # The script's `python_options`, separated by spaces.
 
-# The module to import in a spare node, which a client starts before any job needs it (`programs.spare_node`).
-SPARE_MODULE = "TASKSPRINT_SPARE_MODULE"
-# Set in a node that was started in advance, until the node receives the environment of its job.
-IS_SPARE = "TASKSPRINT_IS_SPARE"
-# A node that was started in advance reads its job's environment from stdin. This is the size in bytes of the length
-# prefix of that message.
-SPARE_SIZE_BYTES = 4
+# The module of the node that a client starts through a fork server (`programs.fork_server`).
+FORKED_MODULE = "TASKSPRINT_SPARE_MODULE"
+IS_FORK_SERVER = "TASKSPRINT_IS_SPARE"  # Set in that server, but not in its nodes.
+NUMBER_BYTES = 4  # The size of each number in the messages of that server.
 
 # The directory of a temporary local cluster. Its results never reach another machine, user or run, so the node that
 # writes one computes its checksum, and that serves as its digest.

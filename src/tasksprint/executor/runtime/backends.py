@@ -102,7 +102,7 @@ class LocalBackend:
             slots=self.slots,
             data_dir=self.folder,
             in_memory=True,
-            spare_node=CALLS_NODE,
+            forked_node=CALLS_NODE,
             environment=self._environment,
         )
 

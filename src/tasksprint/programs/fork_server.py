@@ -1,0 +1,102 @@
+"""The *fork server* of an Executor's local client, which imports a node's modules once for all nodes.
+
+The client starts the server as its very first action, so that both import their modules at once. For each node, the
+server forks twice (`sdk.forking`), and the client adopts the grandchild. It can then wait for the node and kill its
+process group as it does for any child. If anything goes wrong, the client starts its nodes as new interpreters.
+
+Only Linux lets a process adopt another. This module must stay quick to import.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import resource
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from io import FileIO
+
+from tasksprint.sdk import inheritance
+
+ANSWER_S = 5.0  # The client blocks while it waits, and its heartbeat thread covers twice this time.
+_PR_SET_CHILD_SUBREAPER = 36  # See https://man7.org/linux/man-pages/man2/PR_SET_CHILD_SUBREAPER.2const.html.
+
+_server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
+
+
+class ForkedNode:
+    """The part of `subprocess.Popen` that `ChildProcess` uses."""
+
+    def __init__(self, pid: int, stdin: FileIO, stdout: FileIO, stderr: FileIO) -> None:
+        self.pid, self.stdin, self.stdout, self.stderr = pid, stdin, stdout, stderr
+
+    def wait(self) -> int:
+        return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
+
+
+def start() -> None:
+    """Start the server, if the process that started this client has named a node's module."""
+    global _server
+    if (module := os.environ.pop(inheritance.FORKED_MODULE, "")) and sys.platform == "linux":
+        descriptors = os.environ.get(inheritance.DESCRIPTORS, "").split(",")
+        ours, theirs = socket.socketpair()
+        ours.settimeout(ANSWER_S)
+        with theirs, suppress(OSError, ValueError):  # The start of the first node then reports the error.
+            process = subprocess.Popen(
+                [*inheritance.python(), "-m", "tasksprint.sdk", module, "node"],
+                env={**os.environ, inheritance.IS_FORK_SERVER: "1"},
+                stdin=theirs.fileno(),
+                stdout=sys.stderr,
+                start_new_session=True,
+                pass_fds=[int(each) for each in descriptors if each],
+            )
+            _server = process, ours
+            atexit.register(_stop)
+
+
+def fork(command: Sequence[str], folder: str, environment: Mapping[str, str]) -> ForkedNode | None:
+    """Return a new node in a session of its own, or None if the server does not run `command` or has failed."""
+    if _server is None or _server[0].args != list(command):
+        return None
+    link, size = _server[1], inheritance.NUMBER_BYTES
+    request = json.dumps([folder, dict(environment), resource.getrlimit(resource.RLIMIT_NOFILE)]).encode()
+    with suppress(OSError), ExitStack() as stack, _adopting_orphans():
+        stdin, stdout, stderr = ([*map(stack.enter_context, map(FileIO, os.pipe(), "rw"))] for _ in range(3))
+        theirs = stdin[0], stdout[1], stderr[1]
+        socket.send_fds(link, [len(request).to_bytes(size)], [each.fileno() for each in theirs])
+        link.sendall(request)
+        if pid := int.from_bytes(link.recv(size)) + int.from_bytes(link.recv(size)):
+            stack.pop_all()
+            for each in theirs:
+                each.close()
+            return ForkedNode(pid, stdin[1], stdout[0], stderr[0])
+    _stop()
+    return None
+
+
+def _stop() -> None:
+    global _server
+    if _server is not None:
+        (process, link), _server = _server, None
+        with process, link:
+            process.kill()
+
+
+@contextmanager
+def _adopting_orphans() -> Iterator[None]:
+    """Adopt descendants whose parent exits, but only in the block, because nothing here reaps a call's orphans."""
+    import ctypes
+
+    def set_flag(value: int) -> None:
+        if ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, [value, 0, 0, 0])):
+            raise OSError("this process cannot become a subreaper")
+
+    set_flag(1)
+    try:
+        yield
+    finally:
+        set_flag(0)
