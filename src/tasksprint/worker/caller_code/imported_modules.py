@@ -23,6 +23,7 @@ from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
+from tasksprint.worker.caller_code.spared_files import import_unasked
 from tasksprint.worker.caller_code.subclass_lists import SubclassLists
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
@@ -215,7 +216,7 @@ class ImportedModules:
     def _import(self, name: str, *, rewinds: bool) -> BaseException | None:
         with self._keeping_state(rewinds=rewinds):
             try:
-                import_module(name)
+                import_unasked(name)
             except (Exception, SystemExit) as error:
                 return error
         return None
@@ -287,7 +288,7 @@ class ImportedModules:
                     stack.enter_context(self._keeping_state(rewinds=late is None, kept=kept))
                     for each in self.imports.late.get(FIRST + name, [()])[0]:
                         with suppress(Exception, SystemExit):  # `_repeat_imports` tries again, and warns.
-                            import_module(each)
+                            import_unasked(each)
             if late and name not in self._repeated:
                 self._prepare_late_import(name, *late)
             try:
@@ -301,7 +302,7 @@ class ImportedModules:
         changed = {name: steps for name in earlier if (steps := self._records.data_among(name, used))}
         for name in earlier if changed else ():
             with suppress(Exception):
-                import_module(name)
+                import_unasked(name)
         for name in filter(is_complete, changed):
             self._state.assign_early(name, changed[name])
         self._own_values.note_early(module, changed)

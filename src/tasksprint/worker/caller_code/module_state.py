@@ -15,7 +15,7 @@ import marshal
 import pickle
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
@@ -37,6 +37,7 @@ from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
+from tasksprint.worker.caller_code.spared_files import import_unasked
 from tasksprint.worker.caller_code.weak_receivers import MissingReceivers
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
@@ -179,7 +180,7 @@ class ModuleState:
         root = self._records[self._records.path(number)[0]]
         if root.kind == graph.ROOT:
             with suppress(_Unavailable):
-                self._import(root.content[0])
+                self._import(root.content[0], import_module)
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to, or a placeholder if there is none."""
@@ -243,12 +244,12 @@ class ModuleState:
                 self._objects.pop(earlier, None)
             self._own.bind(number, found)
 
-    def _import(self, name: str) -> ModuleType:
+    def _import(self, name: str, load: Callable[[str], ModuleType] = import_unasked) -> ModuleType:
         if name in sys.modules:
             return sys.modules[name]
         if name not in self._failed_imports:
             try:
-                return import_module(name)
+                return load(name)
             except Exception as error:
                 self._failed_imports[name] = f"importing {name} has failed with {type(error).__name__}: {error}"
         raise _Unavailable(self._failed_imports[name])

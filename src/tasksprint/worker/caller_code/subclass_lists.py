@@ -12,9 +12,9 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
-from importlib import import_module
 
 from tasksprint.sdk.import_hook import being_imported
+from tasksprint.worker.caller_code.spared_files import import_unasked
 from tasksprint.worker.pickling import layout, notices
 from tasksprint.worker.pickling.module_locations import SPAWNED
 
@@ -74,7 +74,7 @@ class SubclassLists:
         for module, _ in self._lacking(kind):
             with suppress(Exception, SystemExit):
                 if module in self._modules:
-                    import_module(module)
+                    import_unasked(module)
         for module, name in self._lacking(kind)[:1]:
             notices.warn(
                 f"{kind.__qualname__}.__subclasses__() lacks {module}.{name} in the workers: name that class in the "
