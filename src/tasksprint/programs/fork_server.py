@@ -63,13 +63,15 @@ def fork(command: Sequence[str], folder: str, environment: Mapping[str, str]) ->
     if _server is None or _server[0].args != list(command):
         return None
     link, size = _server[1], inheritance.NUMBER_BYTES
-    request = json.dumps([folder, dict(environment), resource.getrlimit(resource.RLIMIT_NOFILE)]).encode()
+    request = json.dumps([folder, dict(environment)]).encode()
     with suppress(OSError), ExitStack() as stack, _adopting_orphans():
         stdin, stdout, stderr = ([*map(stack.enter_context, map(FileIO, os.pipe(), "rw"))] for _ in range(3))
         theirs = stdin[0], stdout[1], stderr[1]
         socket.send_fds(link, [len(request).to_bytes(size)], [each.fileno() for each in theirs])
         link.sendall(request)
         if pid := int.from_bytes(link.recv(size)) + int.from_bytes(link.recv(size)):
+            # The client has raised its limit since it started the server.
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE))
             stack.pop_all()
             for each in theirs:
                 each.close()

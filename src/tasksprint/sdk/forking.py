@@ -9,7 +9,6 @@ from __future__ import annotations
 import gc
 import json
 import os
-import resource
 import socket
 import sys
 import threading
@@ -63,14 +62,13 @@ def _fork_orphan(link: socket.socket) -> bool:
     return True
 
 
-def _become_node(streams: list[int], folder: str, environment: dict[str, str], files_limit: list[int]) -> None:
+def _become_node(streams: list[int], folder: str, environment: dict[str, str]) -> None:
     for number, each in enumerate(streams):
         os.dup2(each, number)
         os.close(each)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_limit[0], files_limit[1]))
     vars(threading.main_thread())["_native_id"] = os.getpid()  # Python 3.11 keeps the parent's after a fork.
     if not sys.flags.safe_path:
         sys.path[0] = os.getcwd()
