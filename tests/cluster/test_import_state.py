@@ -1,5 +1,6 @@
 """What a module computes in its import is the same in a worker, although the script's state has changed since."""
 
+import sys
 import textwrap
 
 import pytest
@@ -269,3 +270,33 @@ def test_later_workers_use_the_fresh_import_of_the_first_unless_it_reads_a_file(
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == (f"True True True {1 if is_shared else 2}\n", "")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc/locks")
+@pytest.mark.parametrize("reading", ["", "open(__file__).close()"])
+def test_workers_that_start_together_share_one_fresh_import(tmp_path, reading):
+    lab = f"""
+        import ctypes, os, sys, time
+        if "-c" in sys.orig_argv:  # In a fresh import, only compiled code can write.
+            ctypes.CDLL(None).write(ctypes.CDLL(None).open(b"count", os.O_WRONLY | os.O_APPEND), b"x", 1)
+            while not os.path.exists("go"): time.sleep(0.01)
+        OWNER = os.getpid()
+        {reading}
+        def look(): return OWNER == os.getpid()
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(lab))
+    (tmp_path / "count").touch()
+    text = """
+        import lab, os, pathlib, psutil, tasksprint, time
+        def waiting():
+            ours = {str(each.pid) for each in psutil.Process().children(recursive=True)}
+            rows = map(str.split, pathlib.Path("/proc/locks").read_text().splitlines())
+            return sum(row[1] == "->" and row[5] in ours for row in rows)
+        with tasksprint.Executor(3) as ex:
+            calls = [ex.submit(lab.look) for _ in range(3)]
+            while os.path.getsize("count") + waiting() < 3: time.sleep(0.01)
+            pathlib.Path("go").touch()
+            print(*[each.result() for each in calls], os.path.getsize("count"))
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True True True 1\n", "")

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import pickle
 import signal
 import sys
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
+from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
-from types import ModuleType
 from typing import Any, NamedTuple
 
-from xxhash import xxh3_64_intdigest, xxh3_128_hexdigest
+from xxhash import xxh3_128_hexdigest
 
 from tasksprint.basics.atomic_files import replacing
 from tasksprint.sdk.inheritance import python_options
@@ -23,30 +22,13 @@ from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.import_state import ImportState
-from tasksprint.worker.caller_code.object_graph import Fingerprints
+from tasksprint.worker.caller_code.object_graph import Fingerprints, fingerprint
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import given, layout, trial_copies
+from tasksprint.worker.pickling import given, layout
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
-
-
-def fingerprint(value: Any) -> int:
-    """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one."""
-    kind = type(value)
-    if layout.is_atom(value):
-        return xxh3_64_intdigest(pickle.dumps(value) if kind is int else ascii(value).encode())
-    if value is layout.MISSING:
-        return 0
-    if kind is graph.Record:  # It stands for an object of the script that has not been built.
-        return xxh3_64_intdigest(value.content[0] if value.kind == graph.LEAF else value.signature.encode())
-    if kind is partial:
-        return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
-    is_named = issubclass(kind, ModuleType) or callable(value)
-    is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
-    digest = trial_copies.digest(value) if is_leaf or layout.is_long(value) else b""
-    return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 
 class Imported(NamedTuple):
@@ -54,6 +36,12 @@ class Imported(NamedTuple):
     files: Collection[str] = ()  # See `ImportInputs`.
     variables: Collection[str] = ()
     required: Collection[str] = ()  # For each import that has failed, the last file that it tried to read.
+
+
+class _Shared(NamedTuple):
+    fields: Fingerprints = {}
+    is_lasting: bool = False
+    number: int = 0  # It grows with each import.
 
 
 def read(
@@ -87,20 +75,31 @@ def read(
 
 
 def read_once(routes: Sequence[Route], code: UserCode, environment: Mapping[str, str], **options: Any) -> Fingerprints:
-    """Like `read`, but share the fields with the job's later workers on this machine, unless the import reads a file.
+    """Like `read`, but share the fields with the job's other workers on this machine, so that only one pays for them.
 
-    With `max_tasks_per_child`, each of the many workers would otherwise pay for an import of its own.
+    If the import reads a file, which a call may change, they are shared only with the workers that are waiting for it.
     """
     request = routes, sorted(code.modules.items()), sorted(environment.items()), sys.path, sys.argv, options
     path = Path(code.folder, f"import-{xxh3_128_hexdigest(pickle.dumps(request))}")
-    with suppress(Exception):
-        return dict(pickle.loads(path.read_bytes()))
-    if (found := read(routes, code, environment, **options)).fields and not (found.files or found.required):
-        with suppress(OSError):
+    earlier = _shared(path)
+    with ExitStack() as stack:
+        with suppress(OSError):  # Without the lock, each worker makes its own import.
             path.parent.mkdir(exist_ok=True)
-            with replacing(path, durable=False) as new:
-                new.write_bytes(pickle.dumps(found.fields))
+            # Unlike `flock`, this lock does not pass to a process that another thread forks.
+            fcntl.lockf(stack.enter_context(open(f"{path}.lock", "a")), fcntl.LOCK_EX)
+        if (latest := _shared(path)).is_lasting or latest.number != earlier.number:
+            return latest.fields
+        found = read(routes, code, environment, **options)
+        is_lasting = bool(found.fields) and not (found.files or found.required)
+        with suppress(OSError), replacing(path, durable=False) as new:
+            new.write_bytes(pickle.dumps((found.fields, is_lasting, earlier.number + 1)))
     return found.fields
+
+
+def _shared(path: Path) -> _Shared:
+    with suppress(Exception):
+        return _Shared(*pickle.loads(path.read_bytes()))
+    return _Shared()
 
 
 def answer() -> None:

@@ -10,12 +10,17 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
+from types import ModuleType
 from typing import Any, NamedTuple
 
+from xxhash import xxh3_64_intdigest
+
 from tasksprint.worker.caller_code.owners import Names
-from tasksprint.worker.pickling import layout, notices
+from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
 
 # The kinds of record. The comments say what `Record.content` holds.
@@ -67,6 +72,23 @@ def is_same_record(one: Record, other: Record) -> bool:
     if one is other or (one.kind, one.content) != (other.kind, other.content):
         return one is other
     return layout.is_same_atom(list(one.fields.items()), list(other.fields.items()))
+
+
+def fingerprint(value: Any) -> int:
+    """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one."""
+    kind = type(value)
+    if layout.is_atom(value):
+        return xxh3_64_intdigest(pickle.dumps(value) if kind is int else ascii(value).encode())
+    if value is layout.MISSING:
+        return 0
+    if kind is Record:  # It stands for an object of the script that has not been built.
+        return xxh3_64_intdigest(value.content[0] if value.kind == LEAF else value.signature.encode())
+    if kind is partial:
+        return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
+    is_named = issubclass(kind, ModuleType) or callable(value)
+    is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
+    digest = trial_copies.digest(value) if is_leaf or layout.is_long(value) else b""
+    return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 
 class Intent(NamedTuple):

@@ -32,7 +32,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_state import ImportState, value_at
-from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
+from tasksprint.worker.caller_code.object_graph import Fingerprints, Records, fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
     KEY,
@@ -140,8 +140,6 @@ class OwnValues:
 
     def _is_of_script(self, field: Difference) -> bool:
         """Return whether the script has sent a fresh import that has its value. It sends one only to remote workers."""
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         found = _field(self.records.hints.imported, field.route, field.step)
         return found is not None and found == fingerprint(field.other)
 
@@ -203,8 +201,6 @@ class OwnValues:
         return follows
 
     def _is_own_by_imports(self, field: Difference) -> bool:
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
         is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
@@ -278,8 +274,6 @@ class OwnValues:
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         is_large, changes = may_be_address(field.own), self.changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
@@ -333,8 +327,6 @@ class OwnValues:
 
     def _is_of_machine(self, field: Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         holder, route, step, own, _ = field
         evidence, intent, present = self.records.hints.imported, self.records.snapshot.intent, fingerprint(own)
         if (without_files := _field(evidence, (graph.WITHOUT_FILES, *route), step, None)) == present:
@@ -359,14 +351,14 @@ class OwnValues:
 
         With `has_state`, the import gets this process's settings and early assignments (see `ImportState`).
         """
-        from tasksprint.worker.caller_code import fresh_import
+        from tasksprint.worker.caller_code.fresh_import import read_once
 
         records, is_worker = self.records.snapshot.records, variables is None
         if (key := (len(records), len(self._assigned_early), is_worker, hash_seed, has_state)) not in self._imports:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             options["state"] = ImportState(self._assigned_early) if has_state else ImportState({}, libraries=())
-            self._imports[key] = fresh_import.read_once(graph.routes(records), self.code, variables, **options)
+            self._imports[key] = read_once(graph.routes(records), self.code, variables, **options)
         return self._imports[key]
 
 

@@ -26,9 +26,10 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
-from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
+from tasksprint.worker.caller_code.fresh_import import fields_on
 from tasksprint.worker.caller_code.hashed_data import HashedData
 from tasksprint.worker.caller_code.machine_queries import MachineQueries, is_draw
+from tasksprint.worker.caller_code.object_graph import fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
     KEY,
