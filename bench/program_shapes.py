@@ -1,10 +1,10 @@
 """Measure what it costs to send a program to the workers, for programs that are large in different ways.
 
-    python bench/program_shapes.py [--runs 3] [--scale 1] [SHAPE ...]
+    python bench/program_shapes.py [--runs 3] [--scale 1] [--workers 2] [SHAPE ...]
 
-Each program makes a few trivial calls on two workers, once with an Executor and once with a `ProcessPoolExecutor` that
-uses `spawn`. The table has the median CPU time of all their processes. With `--scale 2`, a shape's time above that of
-`empty` should at most double.
+Each program makes two trivial calls for each worker, once with an Executor and once with a `ProcessPoolExecutor` that
+uses `spawn`. The table has the median CPU time of all their processes. The shape `empty` shows the cost of starting and
+stopping. With `--scale 2`, a shape's time above that should at most double.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ if __name__ == "__main__":
     {setup}
     if sys.argv[1] == "tasksprint":
         import tasksprint
-        pool = tasksprint.Executor(2)
+        pool = tasksprint.Executor(int(sys.argv[2]))
     else:
         import concurrent.futures, multiprocessing
-        pool = concurrent.futures.ProcessPoolExecutor(2, multiprocessing.get_context("spawn"))
+        pool = concurrent.futures.ProcessPoolExecutor(int(sys.argv[2]), multiprocessing.get_context("spawn"))
     with pool:
-        print(list(pool.map(lab.work, range(4))))
+        print(list(pool.map(lab.work, range(2 * int(sys.argv[2])))))
 """
 ITEM = "import uuid\nclass Item:\n    def __init__(self, value): self.value = value\n"
 Files = dict[str, str]  # The source of each module.
@@ -110,10 +110,10 @@ def write(files: Files, folder: str) -> None:
     compileall.compile_dir(folder, quiet=1)
 
 
-def run(folder: str, system: str) -> tuple[float, bytes]:
+def run(folder: str, system: str, workers: int) -> tuple[float, bytes]:
     """Return the CPU time and the output of a program."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    output = subprocess.check_output([sys.executable, "script.py", system], cwd=folder)
+    output = subprocess.check_output([sys.executable, "script.py", system, str(workers)], cwd=folder)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, output
 
@@ -123,14 +123,15 @@ def main() -> None:
     parser.add_argument("shapes", nargs="*", default=list(SHAPES), metavar="SHAPE", help=", ".join(SHAPES))
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=int, default=1)
+    parser.add_argument("--workers", type=int, default=2)
     options = parser.parse_args()
-    if not SHAPES.keys() >= set(options.shapes) or min(options.runs, options.scale) < 1:
+    if not SHAPES.keys() >= set(options.shapes) or min(options.runs, options.scale, options.workers) < 1:
         parser.error(f"the numbers must be positive, and the shapes are {', '.join(SHAPES)}")
     print(f"{'':18}{'TaskSprint':>10}{'spawn':>10}{'ratio':>8}")
     for name in options.shapes:
         with tempfile.TemporaryDirectory() as folder:
             write(SHAPES[name](options.scale), folder)
-            runs = [run(folder, system) for _ in range(options.runs) for system in ("tasksprint", "spawn")]
+            runs = [run(folder, system, options.workers) for system in ("tasksprint", "spawn") * options.runs]
         times_s, outputs = zip(*runs, strict=True)
         if len(set(outputs)) > 1:
             sys.exit(f"{name}: the results differ: {set(outputs)}")
