@@ -796,7 +796,7 @@ def test_a_late_import_does_not_delete_what_earlier_calls_have_written(tmp_path,
             with tasksprint.Executor(1) as ex:
                 [ex.submit(save, number).result() for number in range(2)]
     """
-    assert script(tmp_path, text).stderr.count("skips line 4") == 1
+    assert script(tmp_path, text).stderr.count("skips its line 4") == 1
     assert sorted(each.name for each in tmp_path.rglob("*")) == ["0", "1", "lines", "out", "script.py"]
     assert (tmp_path / "out" / "lines").read_text() == "header"
 

@@ -1,4 +1,4 @@
-"""A module that a worker imports only for what it has registered elsewhere must not destroy the script's files."""
+"""A module that a worker imports only for what it has registered elsewhere must not destroy a file silently."""
 
 import textwrap
 
@@ -6,22 +6,18 @@ import pytest
 from tests.cluster.running import python
 
 SCRIPT = """
-import multiprocessing, sys, concurrent.futures, tasksprint
+import os, tasksprint
 import hooks
 if __name__ == "__main__":
 {setup}
-    with open("results.txt", "a") as file:
-        file.write("computed")
-    if sys.argv[1] == "tasksprint":
-        pool = tasksprint.Executor(1)
-    else:
-        pool = concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(sys.argv[1]))
-    with pool:
+    os.makedirs("out", exist_ok=True)
+    for path in ("results.txt", "out/part.txt"):
+        open(path, "a").write("computed")
+    with tasksprint.Executor(1) as pool:
         print(pool.submit({call}).result())
-    print(open("results.txt").read())
 """
 HOOKS = "HOOKS = []\nclass Base: pass\ndef count(): return len(HOOKS)\ndef kinds(): return len(Base.__subclasses__())"
-REPORT = "import hooks, logging, os, pathlib, shutil, sqlite3\n{effect}\ndef hook(): pass\n{registration}"
+REPORT = "import hooks, json, logging, os, pathlib, shutil, tempfile, time\n{effect}\ndef hook(): pass\n{registration}"
 # For each reason to import the module: its last line, the script's lines, and the call.
 REASONS = {
     "a callback that the script adds": ("", "import report; hooks.HOOKS.append(report.hook)", "hooks.count"),
@@ -33,62 +29,56 @@ LATE = "import hooks\nCOUNT = len(hooks.HOOKS)\ndef count(): return COUNT + 0 * 
 TRUNCATION = "open('results.txt', 'w').close()"
 
 
-def run(folder, effect, reason="a callback that the script adds", system="tasksprint", *, call=None):
+def run(folder, effect, reason="a callback that the script adds", *, call=None):
     registration, setup, default_call = REASONS[reason]
     if reason == "an earlier import":
         (folder / "late.py").write_text(LATE + "\ndef unused():\n import report")
     (folder / "hooks.py").write_text(HOOKS)
     (folder / "report.py").write_text(REPORT.format(effect=effect, registration=registration))
     (folder / "script.py").write_text(SCRIPT.format(setup=textwrap.indent(setup, "    "), call=call or default_call))
-    return python(folder, "script.py", system)
+    return python(folder, "script.py")
 
 
+@pytest.mark.warns
 @pytest.mark.parametrize("reason", REASONS)
-def test_the_results_survive_whatever_the_reason_for_the_import(tmp_path, reason):
+def test_a_loss_is_reported_whatever_the_reason_for_the_import(tmp_path, reason):
     done = run(tmp_path, TRUNCATION, reason)
-    assert (done.stdout, done.stderr) == (run(tmp_path, TRUNCATION, reason, "fork").stdout, "")
-    assert done.stdout == "1\ncomputed\n"
+    assert done.stdout == "1\n"
+    assert f"imported report for what it registers, and that has removed data from {tmp_path}/results" in done.stderr
 
 
+@pytest.mark.warns
 @pytest.mark.parametrize(
-    "effect",
+    ("effect", "file"),
     [
-        "LOG = open('results.txt', 'w')",
-        "pathlib.Path('results.txt').write_text('')",
-        "logging.getLogger('report').addHandler(logging.FileHandler('results.txt', mode='w'))",
-        "open('new.txt', 'w').close(); os.replace('new.txt', 'results.txt')",
-        "import writer",
+        ("LOG = open('results.txt', mode='w')", "results.txt"),
+        ("pathlib.Path('results.txt').write_text('')", "results.txt"),
+        ("logging.getLogger('report').addHandler(logging.FileHandler('results.txt', mode='w'))", "results.txt"),
+        ("pathlib.Path('results.txt').unlink(missing_ok=True)", "results.txt"),
+        ("shutil.rmtree('out', ignore_errors=True)", "out/part.txt"),
+        ("import writer", "results.txt"),
     ],
 )
-def test_the_results_survive_however_the_module_overwrites_them(tmp_path, effect):
+def test_a_loss_is_reported_however_the_module_causes_it(tmp_path, effect, file):
     (tmp_path / "writer.py").write_text(TRUNCATION)
-    done = run(tmp_path, effect)
-    assert (done.stdout, done.stderr) == ("1\ncomputed\n", "")
+    assert f"removed data from {tmp_path / file}" in run(tmp_path, effect).stderr
 
 
-@pytest.mark.warns
-def test_a_deletion_is_skipped_with_a_warning(tmp_path):
-    done = run(tmp_path, "pathlib.Path('results.txt').unlink(missing_ok=True)")
-    assert done.stdout == "1\ncomputed\n"
-    assert "a worker imports report but skips line 2 of report" in done.stderr
+def test_a_module_that_rewrites_its_own_files_causes_no_warning(tmp_path):
+    effect = """
+        LOG = open("log.txt", "w"); LOG.write("a header that is still in the buffer")
+        if not os.path.exists("results.txt"): LOG.flush()
+        json.dump({"began": time.time()}, open("status.json", "w"))
+        assert json.load(open("status.json"))
+        with tempfile.TemporaryDirectory() as folder: pathlib.Path(folder, "scratch").write_text("x" * 100)
+        if os.path.exists("table.txt"): os.remove("table.txt")
+        pathlib.Path("table.txt").write_text("x" * 100)
+    """
+    done = run(tmp_path, textwrap.dedent(effect))
+    assert (done.stdout, done.stderr) == ("1\n", "")
 
 
-@pytest.mark.warns
-@pytest.mark.parametrize(
-    ("effect", "cause"),
-    [
-        ("if os.path.exists('results.txt'): os.rename('results.txt', 'old.txt'); " + TRUNCATION, "moves results.txt"),
-        (TRUNCATION + "; assert not open('results.txt').read()", "do that in a function"),
-    ],
-)
-def test_a_module_that_must_change_a_file_is_still_imported_with_a_warning(tmp_path, effect, cause):
-    done = run(tmp_path, effect)
-    assert done.stdout.startswith("1\n")
-    assert "a worker imports report and lets it change existing files" in done.stderr and cause in done.stderr
-
-
-def test_the_module_keeps_its_own_patches_and_appends_as_usual(tmp_path):
-    effect = "def remove(path): return 'patched'\nos.remove = remove\nprint('.', file=open('imports.txt', 'a'))"
+def test_the_module_keeps_its_own_patches(tmp_path):
+    effect = "def remove(path): return 'patched'\nos.remove = remove"
     done = run(tmp_path, effect, call="lambda: (hooks.count(), __import__('os').remove('results.txt'))")
-    assert done.stdout == "(1, 'patched')\ncomputed\n"
-    assert (tmp_path / "imports.txt").read_text() == ".\n.\n"
+    assert (done.stdout, done.stderr) == ("(1, 'patched')\n", "")

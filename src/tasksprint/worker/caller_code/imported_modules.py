@@ -23,8 +23,8 @@ from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
-from tasksprint.worker.caller_code.spared_files import import_unasked
 from tasksprint.worker.caller_code.subclass_lists import SubclassLists
+from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library

@@ -37,7 +37,7 @@ from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
-from tasksprint.worker.caller_code.spared_files import import_unasked
+from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.weak_receivers import MissingReceivers
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step

@@ -1,10 +1,9 @@
-"""Keeps an import that no call has asked for from destroying the files of the script and of earlier calls.
+"""Keeps an import of the script from destroying the files of the script and of earlier calls.
 
-That is an import of the script, or of a user's module that is needed only for what it has registered elsewhere. What it
-writes to an existing file goes to a temporary one. If that is still open afterwards, further writes are appended to the
-real file. A deletion is skipped with a warning, because compiled code may then add to the old contents unseen. The
-import is stopped where skipping is known to go wrong. Libraries, and the modules that the script's import needs, treat
-their files as they do in any process.
+What the import writes to an existing file goes to a temporary one. If that is still open afterwards, further writes
+are appended to the real file. A deletion is skipped with a warning, because compiled code may then add to the old
+contents unseen. The import is stopped where skipping is known to go wrong. Modules and libraries treat their files as
+they do in any process.
 """
 
 from __future__ import annotations
@@ -17,61 +16,34 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from importlib import import_module
 from traceback import walk_stack
-from types import ModuleType
 from typing import Any
 
 from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import notices
-from tasksprint.worker.pickling.module_locations import SPAWNED, is_library, is_user_module, location_of
+from tasksprint.worker.pickling.module_locations import SPAWNED, is_library
 
 _FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil", __name__)
 _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
-
-
-def import_unasked(name: str) -> ModuleType:
-    """Import a module that a pool's worker might never import.
-
-    If it cannot do without changing a file, warn and import it normally, because a call may need what it registers.
-    """
-    if name not in sys.modules and is_user_module(name, location_of(name)):
-        files = SparedFiles(name)
-        try:
-            with files.guarding():
-                return import_module(name)
-        except (Exception, SystemExit) as error:
-            if not (files.refusal or files.has_spared):
-                raise
-            cause = files.refusal or f"it fails with {error!r} otherwise: {files.remedy}"
-            notices.warn(f"a worker imports {name} and lets it change existing files, because {cause}")
-    return import_module(name)
+_REMEDY = 'do that under `if __name__ == "__main__":`'
 
 
 class SparedFiles:
-    def __init__(self, module: str = "") -> None:
-        """Without a `module`, this is for the script."""
-        self._module = module
-        self.remedy = "do that in a function" if module else 'do that under `if __name__ == "__main__":`'
+    def __init__(self) -> None:
         self.appending: list[Any] = []  # The open files that append, unlike the script's.
         self._created, self._spared, self._deleted = set[object](), set[object](), set[object]()  # Inodes.
         # The file objects that write to a temporary file, their paths, and whether they would have truncated those.
         self._opened: list[tuple[Any, Any, bool]] = []
         self.refusal = ""  # Why the import has been stopped.
-        self._importer: tuple[int, set[str]] | None = None  # The thread, and the imports around the block.
-
-    @property
-    def has_spared(self) -> bool:
-        return bool(self._spared or self._deleted)
+        self._importer: object = None
 
     @contextmanager
     def guarding(self) -> Iterator[None]:
         """Spare the existing files in the block, and raise SystemExit if it cannot do without changing one."""
-        self._importer, real_open = (threading.get_ident(), being_imported()), io.open
-        patches = [(vars(it), "open", it.open, partial(self._open, it.open)) for it in (builtins, io)]
-        patches += ((vars(os), it, vars(os)[it], partial(self._change, it, vars(os)[it])) for it in _CHANGES)
-        for namespace, name, _, patch in patches:
-            namespace[name] = patch
+        real_open, real = io.open, {name: vars(os)[name] for name in _CHANGES}
+        self._importer = threading.get_ident(), being_imported()
+        builtins.open = io.open = partial(self._open, real_open)
+        vars(os).update({name: partial(self._change, name, each) for name, each in real.items()})
         tables = ExitStack()
         try:
             with suppress(ImportError):  # Python can be built without SQLite.
@@ -81,10 +53,8 @@ class SparedFiles:
             yield
         finally:
             tables.close()
-            self._importer = None
-            for namespace, name, real, patch in patches:
-                if namespace[name] is patch or not self._module:  # A module's own patch must stay.
-                    namespace[name] = real
+            builtins.open, io.open, self._importer = real_open, real_open, None
+            vars(os).update(real)
             for made, path, is_truncating in self._opened:
                 with suppress(OSError, ValueError):  # The file may be closed.
                     made.flush()
@@ -101,8 +71,7 @@ class SparedFiles:
         if "w" in mode and inode in self._spared:  # It may be a scratch file, which the next line reads.
             self._refuse("overwrites", file)
         is_reset = inode in self._spared or inode in self._deleted
-        is_repeated = not self._module and "+" not in mode and _is_for_user()
-        is_written = "w" in mode or ("a" in mode and (is_reset or is_repeated))
+        is_written = "w" in mode or ("a" in mode and (is_reset or ("+" not in mode and _is_for_user())))
         if is_written and self._is_old(file) and os.path.isfile(file) and not options.get("opener"):
             self._spared.update([inode] if "w" in mode else ())
             made = real(file, mode, *arguments, **options | {"opener": _open_temporary})
@@ -135,9 +104,7 @@ class SparedFiles:
         return result
 
     def _is_importing(self) -> bool:
-        if self._importer is None or self._importer[0] != threading.get_ident():
-            return False
-        return all(self._module and not is_library(name) for name in being_imported() - self._importer[1])
+        return self._importer == (threading.get_ident(), being_imported())
 
     def _is_old(self, path: Any, folder: int | None = None) -> bool:
         inode = _inode(path, folder)
@@ -147,8 +114,8 @@ class SparedFiles:
         if not self._deleted:
             sys.addaudithook(self._check_database)
             notices.warn(
-                f"a worker imports {self._module or 'the script'} but skips {self._line()}, which would delete "
-                f"files that the script or earlier calls have written, so the next lines see those files: {self.remedy}"
+                f"a worker imports the script but skips its line {_line()}, which would delete files that the script "
+                f"or earlier calls have written, so the next lines see those files: {_REMEDY}"
             )
         self._deleted.add(inode)
 
@@ -157,16 +124,12 @@ class SparedFiles:
             self._refuse("recreates the database", arguments[0])
 
     def _refuse(self, verb: str, path: Any) -> None:
-        self.refusal = f"{self._line()} {verb} {os.fsdecode(path)}, which is in use: {self.remedy}"
+        self.refusal = f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}"
         raise SystemExit  # The script may ignore errors with `except Exception`.
 
-    def _line(self) -> str:
-        """Return the line that is running in the script, or in the innermost of the user's modules."""
-        for frame, line in walk_stack(sys._getframe()):
-            name = frame.f_globals.get("__name__", "")
-            if name == SPAWNED or (self._module and is_user_module(name, location_of(name))):
-                return f"line {line} of {name}" if self._module else f"line {line}"
-        return "a line"
+
+def _line() -> int:
+    return next((at for frame, at in walk_stack(sys._getframe()) if frame.f_globals.get("__name__") == SPAWNED), 0)
 
 
 def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:

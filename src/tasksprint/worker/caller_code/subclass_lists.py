@@ -14,7 +14,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from tasksprint.sdk.import_hook import being_imported
-from tasksprint.worker.caller_code.spared_files import import_unasked
+from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.pickling import layout, notices
 from tasksprint.worker.pickling.module_locations import SPAWNED
 
