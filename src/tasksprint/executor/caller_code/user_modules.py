@@ -5,10 +5,9 @@ from __future__ import annotations
 import marshal
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
-from itertools import chain, repeat
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -63,22 +62,6 @@ class _Imported:
         return not all(map(is_, map(_code_of, self.functions), self.codes))
 
 
-class _Traits:
-    """All that `is_reloaded` and `is_patched` look at first. Each `submit` checks it, without a loop in Python."""
-
-    def __init__(self, imported: Mapping[str, _Imported]) -> None:
-        self._names, self._namespaces = list(imported), [vars(each.module) for each in imported.values()]
-        self._functions = [it for each in imported.values() for it in each.functions]
-        self._objects, self._sizes = list(self._read()), list(map(len, self._namespaces))
-
-    def _read(self) -> Iterator[object]:
-        specs = map(dict.get, self._namespaces, repeat("__spec__"))
-        return chain(map(sys.modules.get, self._names), specs, map(_code_of, self._functions))
-
-    def are_unchanged(self) -> bool:
-        return all(map(is_, self._read(), self._objects)) and list(map(len, self._namespaces)) == self._sizes
-
-
 class UserModules:
     """The user modules that an Executor's calls have needed so far, and all user modules that these import."""
 
@@ -94,7 +77,6 @@ class UserModules:
         # key is the module's file.
         self._unimported: dict[str, frozenset[str]] = {}
         self._module_count = 0
-        self._traits = _Traits({})
         # Read the sources now, because the files may be edited before the first call needs them.
         self._sources: dict[str, tuple[Any, SourceFile | None]] = {}
         for name, module in sys.modules.copy().items():
@@ -107,14 +89,12 @@ class UserModules:
         Return whether the modules must be sent to the workers again.
         """
         is_known = names <= self._roots and (not self._roots or len(sys.modules) == self._module_count)
-        if is_known and self._traits.are_unchanged():
+        if is_known and not any(each.is_reloaded(name) or each.is_patched() for name, each in self._imported.items()):
             return False
         self._roots |= names
         self._module_count = len(sys.modules)
         before = (self.pinned, self.packages)
-        if not is_known or any(each.is_reloaded(name) or each.is_patched() for name, each in self._imported.items()):
-            self._find_all()
-        self._traits = _Traits(self._imported)
+        self._find_all()
         return (self.pinned, self.packages) != before
 
     def mentions(self, name: str) -> bool:
