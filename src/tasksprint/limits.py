@@ -92,6 +92,8 @@ MESSAGE_MS: Final = 120_000
 # How long, in cluster time, a finished job without outputs waits for its submitter to confirm that it has the answer.
 FINISHING_MS: Final = 3_600_000
 FETCH_STALL_MS: Final = 2_000  # A fetch fails if the serving client answers no ping for this long.
+# A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
+CLOCK_STEP_S: Final = 0.02
 # A stored file is hashed again before use if it was last verified longer ago than this, because it may have left the
 # page cache.
 FILE_FRESH_MS: Final = 30_000

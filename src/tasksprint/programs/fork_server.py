@@ -22,7 +22,7 @@ from io import FileIO
 
 from tasksprint.sdk import inheritance
 
-ANSWER_S = 5.0  # The client blocks while it waits, and its heartbeat thread covers twice this time.
+ANSWER_S = 5.0  # Waiting blocks the client, whose heartbeat thread keeps it registered for at most 10 seconds.
 _PR_SET_CHILD_SUBREAPER = 36  # See https://man7.org/linux/man-pages/man2/PR_SET_CHILD_SUBREAPER.2const.html.
 
 _server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
@@ -69,6 +69,7 @@ def fork(command: Sequence[str], folder: str, environment: Mapping[str, str]) ->
         theirs = stdin[0], stdout[1], stderr[1]
         socket.send_fds(link, [len(request).to_bytes(size)], [each.fileno() for each in theirs])
         link.sendall(request)
+        # The two numbers arrive in any order, and at least one of them is 0.
         if pid := int.from_bytes(link.recv(size)) + int.from_bytes(link.recv(size)):
             # The client has raised its limit since it started the server.
             resource.prlimit(pid, resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE))

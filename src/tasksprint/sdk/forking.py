@@ -27,7 +27,7 @@ def serve(module: str) -> None:
     gc.freeze()  # A collection in a node would otherwise copy all pages that it shares with the server.
     gc.enable()
     link = socket.socket(fileno=0)
-    if _has_started_up_plainly():
+    if _can_fork_safely():
         while (head := socket.recv_fds(link, NUMBER_BYTES, 3))[0]:
             request, streams = link.recv(int.from_bytes(head[0]), socket.MSG_WAITALL), head[1]
             if _fork_orphan(link):
@@ -39,7 +39,7 @@ def serve(module: str) -> None:
     os._exit(0)
 
 
-def _has_started_up_plainly() -> bool:
+def _can_fork_safely() -> bool:
     """Return whether a fork is like a new interpreter, whatever a startup hook such as `sitecustomize` has done.
 
     A fork lacks the hook's threads, and shares its files. NumPy reads its thread limits only when it is imported.

@@ -21,6 +21,7 @@ from tasksprint.executor.caller_code.imported_code import (
     read_source,
 )
 from tasksprint.executor.caller_code.script_code import module_of
+from tasksprint.limits import CLOCK_STEP_S
 from tasksprint.sdk.import_hook import is_complete
 from tasksprint.worker.caller_code.subclass_lists import METHOD, Name, name_of
 from tasksprint.worker.caller_code.user_code import Module
@@ -33,8 +34,6 @@ from tasksprint.worker.pickling.module_locations import (
     may_be_user_module,
 )
 
-# A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
-CLOCK_STEP_S = 0.02
 _code_of = attrgetter("__code__")
 
 

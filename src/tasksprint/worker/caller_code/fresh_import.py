@@ -39,8 +39,10 @@ class Imported(NamedTuple):
 
 
 class _Shared(NamedTuple):
+    """The result of the latest fresh import, as the workers on a machine store it."""
+
     fields: Fingerprints = {}
-    is_lasting: bool = False
+    is_lasting: bool = False  # Whether workers that ask later may use it too.
     number: int = 0  # It grows with each import.
 
 
@@ -81,13 +83,14 @@ def read_once(routes: Sequence[Route], code: UserCode, environment: Mapping[str,
     """
     request = routes, sorted(code.modules.items()), sorted(environment.items()), sys.path, sys.argv, options
     path = Path(code.folder, f"import-{xxh3_128_hexdigest(pickle.dumps(request))}")
-    earlier = _shared(path)
+    if (earlier := _shared(path)).is_lasting:
+        return earlier.fields
     with ExitStack() as stack:
         with suppress(OSError):  # Without the lock, each worker makes its own import.
             path.parent.mkdir(exist_ok=True)
             # Unlike `flock`, this lock does not pass to a process that another thread forks.
             fcntl.lockf(stack.enter_context(open(f"{path}.lock", "a")), fcntl.LOCK_EX)
-        if (latest := _shared(path)).is_lasting or latest.number != earlier.number:
+        if (latest := _shared(path)).number != earlier.number:  # Another worker has finished meanwhile.
             return latest.fields
         found = read(routes, code, environment, **options)
         is_lasting = bool(found.fields) and not (found.files or found.required)
