@@ -22,7 +22,12 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 
 @pytest.fixture
 def startup_hook(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    return tmp_path / "sitecustomize.py"
+
+    def install(text, *, comes_with_python):
+        location = "__file__ = os.path.join(os.path.dirname(os.__file__), 'sitecustomize.py')" * comes_with_python
+        (tmp_path / "sitecustomize.py").write_text(f"import os, sys\n{text}\n{location}")
+
+    return install
 
 
 def is_forked() -> bool:
@@ -63,9 +68,10 @@ def test_a_forked_node_is_like_the_new_interpreter_that_follows_a_failure_of_the
 
 
 def test_the_server_imports_the_modules_for_all_nodes(startup_hook):
-    startup_hook.write_text(
-        "import os, sys; importers = {}\n"
-        "sys.addaudithook(lambda event, it: event == 'import' and importers.setdefault(it[0], os.getpid()))"
+    startup_hook(
+        "importers = {}\n"
+        "sys.addaudithook(lambda event, it: event == 'import' and importers.setdefault(it[0], os.getpid()))",
+        comes_with_python=True,
     )
 
     def origin():
@@ -97,15 +103,16 @@ def test_the_client_adopts_no_orphan_of_a_call():
 
 
 HOOKS = {
+    "the user's": "",
     "thread": "import threading, time; threading.Thread(target=time.sleep, args=[600], daemon=True).start()",
     "file": "kept = open(__file__)",
-    "numpy": "import os; os.environ.setdefault('OPENBLAS_NUM_THREADS', '1'); import numpy",
+    "numpy": "os.environ.setdefault('OPENBLAS_NUM_THREADS', '1'); import numpy",
 }
 
 
 @pytest.mark.parametrize("hook", HOOKS)
 def test_each_node_runs_a_startup_hook_whose_effects_a_fork_would_lose_or_share(startup_hook, hook):
-    startup_hook.write_text(f"{HOOKS[hook]}\nimport os; process = os.getpid()")
+    startup_hook(f"{HOOKS[hook]}\nprocess = os.getpid()", comes_with_python=hook != "the user's")
     with Executor(1) as executor:
         assert executor.submit(lambda: sys.modules["sitecustomize"].process == os.getpid()).result()
 

@@ -88,20 +88,6 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     return environment
 
 
-def _inherited_descriptors(environment: Mapping[str, str]) -> list[int]:
-    """Return the file descriptors that an Executor wants its nodes to inherit.
-
-    Return an empty list if any of these descriptors is not open in this process.
-    """
-    numbers = [int(each) for each in environment.get(inheritance.DESCRIPTORS, "").split(",") if each.isdecimal()]
-    try:
-        for number in numbers:
-            os.fstat(number)
-    except OSError:
-        return []
-    return numbers
-
-
 def expanded(command: Sequence[str]) -> list[str]:
     """Return the command with "@python" replaced by this machine's interpreter. Raises StartError if it is empty."""
     if not command or not command[0]:
@@ -233,7 +219,7 @@ class ChildProcess:
                     stderr=subprocess.PIPE,
                     bufsize=0,
                     start_new_session=True,
-                    pass_fds=_inherited_descriptors(variables),
+                    pass_fds=inheritance.descriptors(variables),
                 )
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)

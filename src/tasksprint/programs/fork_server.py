@@ -42,17 +42,17 @@ def start() -> None:
     """Start the server, if the process that started this client has named a node's module."""
     global _server
     if (module := os.environ.pop(inheritance.FORKED_MODULE, "")) and sys.platform == "linux":
-        descriptors = os.environ.get(inheritance.DESCRIPTORS, "").split(",")
+        descriptors = inheritance.descriptors(os.environ)  # The socket pair could take the number of a closed one.
         ours, theirs = socket.socketpair()
         ours.settimeout(ANSWER_S)
-        with theirs, suppress(OSError, ValueError):  # The start of the first node then reports the error.
+        with theirs, suppress(OSError):  # The start of the first node then reports the error.
             process = subprocess.Popen(
                 [*inheritance.python(), "-m", "tasksprint.sdk", module, "node"],
                 env={**os.environ, inheritance.IS_FORK_SERVER: "1"},
                 stdin=theirs.fileno(),
                 stdout=sys.stderr,
                 start_new_session=True,
-                pass_fds=[int(each) for each in descriptors if each],
+                pass_fds=descriptors,
             )
             _server = process, ours
             atexit.register(_stop)

@@ -13,13 +13,15 @@ import socket
 import sys
 import threading
 
-from tasksprint.sdk.inheritance import DESCRIPTORS, NUMBER_BYTES
+from tasksprint.sdk.inheritance import NUMBER_BYTES, descriptors
 from tasksprint.sdk.loading import load
 from tasksprint.sdk.node import Node
 
 
 def serve(module: str) -> None:
     """Import a node's module, and fork for each request. Return only in a new node."""
+    if _has_custom_hook():
+        os._exit(0)
     gc.disable()
     path = list(sys.path)
     load(module, Node)
@@ -39,13 +41,18 @@ def serve(module: str) -> None:
     os._exit(0)
 
 
+def _has_custom_hook() -> bool:
+    """Return whether a startup hook has run that does not come with Python. It may expect to run in each process."""
+    hooks = (sys.modules[name] for name in ("sitecustomize", "usercustomize") if name in sys.modules)
+    return any(os.path.dirname(getattr(it, "__file__", None) or "") != os.path.dirname(os.__file__) for it in hooks)
+
+
 def _can_fork_safely() -> bool:
-    """Return whether a fork is like a new interpreter, whatever a startup hook such as `sitecustomize` has done.
+    """Return whether a fork is like a new interpreter, whatever the other hooks, such as `.pth` files, have done.
 
     A fork lacks the hook's threads, and shares its files. NumPy reads its thread limits only when it is imported.
     """
-    inherited = {"0", "1", "2", *os.environ.get(DESCRIPTORS, "").split(",")}
-    opened = set(os.listdir("/proc/self/fd")) - inherited  # One of them is the listing itself.
+    opened = {*map(int, os.listdir("/proc/self/fd"))} - {0, 1, 2, *descriptors(os.environ)}  # One is the listing.
     return len(opened) == len(os.listdir("/proc/self/task")) == 1 and "numpy" not in sys.modules
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Mapping
 
 # ENVIRONMENT and DESCRIPTORS are set for an Executor's local cluster. They let its nodes inherit the script's
 # environment and open files, as the workers of a `ProcessPoolExecutor` would.
@@ -35,6 +36,17 @@ THREADS = (  # The environment variables that stop numerical libraries from star
     "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
 )  # fmt: skip
+
+
+def descriptors(environment: Mapping[str, str]) -> list[int]:
+    """Return the file descriptors that an Executor wants its nodes to inherit, or none if one of them is not open."""
+    numbers = [int(each) for each in environment.get(DESCRIPTORS, "").split(",") if each.isdecimal()]
+    try:
+        for number in numbers:
+            os.fstat(number)
+    except OSError:
+        return []
+    return numbers
 
 
 def is_temporary(path: str) -> bool:
