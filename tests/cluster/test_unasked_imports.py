@@ -57,10 +57,17 @@ def test_a_loss_is_reported_whatever_the_reason_for_the_import(tmp_path, reason)
         ("pathlib.Path('results.txt').unlink(missing_ok=True)", "results.txt"),
         ("shutil.rmtree('out', ignore_errors=True)", "out/part.txt"),
         ("import writer", "results.txt"),
+        ("open(file='results.txt', mode='w').close()", "results.txt"),
+        ("open('link.txt', 'w').close()", "results.txt"),
+        ("os.close(os.open('results.txt', os.O_WRONLY | os.O_CREAT | os.O_TRUNC))", "results.txt"),
+        ("if os.path.exists('results.txt'): os.truncate('results.txt', 0)", "results.txt"),
+        ("if os.path.exists('results.txt'): os.rename('results.txt', 'results.old')", "results.txt"),
+        ("open('new.txt', 'w').close(); os.replace(src='new.txt', dst='results.txt')", "results.txt"),
     ],
 )
 def test_a_loss_is_reported_however_the_module_causes_it(tmp_path, effect, file):
     (tmp_path / "writer.py").write_text(TRUNCATION)
+    (tmp_path / "link.txt").symlink_to("results.txt")
     assert f"removed data from {tmp_path / file}" in run(tmp_path, effect).stderr
 
 
@@ -73,6 +80,8 @@ def test_a_module_that_rewrites_its_own_files_causes_no_warning(tmp_path):
         with tempfile.TemporaryDirectory() as folder: pathlib.Path(folder, "scratch").write_text("x" * 100)
         if os.path.exists("table.txt"): os.remove("table.txt")
         pathlib.Path("table.txt").write_text("x" * 100)
+        pathlib.Path("new.txt").write_text("x" * 100); os.replace("new.txt", "index.txt")
+        pathlib.Path("latest").unlink(missing_ok=True); os.symlink("results.txt", "latest")
     """
     done = run(tmp_path, textwrap.dedent(effect))
     assert (done.stdout, done.stderr) == ("1\n", "")

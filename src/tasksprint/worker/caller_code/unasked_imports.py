@@ -13,9 +13,11 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from stat import S_ISREG
 from types import ModuleType
 from typing import Any
 from weakref import WeakSet
@@ -25,6 +27,13 @@ from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_user_module, location_of
 
 SHRINKAGE_BYTES = 16  # A file that each import rewrites may vary by this much, as with a time or a process id.
+# The functions of `os` that can destroy a file, with the names of their first arguments. An audit hook would see more,
+# but it cannot be removed, and makes code such as `copy.deepcopy` twice as slow.
+_OF_OS = {
+    **dict.fromkeys(["remove", "truncate", "unlink"], ("path",)),
+    **dict.fromkeys(["rename", "replace"], ("src", "dst")),
+    "open": ("path", "flags"),
+}
 
 
 def import_unasked(name: str) -> ModuleType:
@@ -32,8 +41,9 @@ def import_unasked(name: str) -> ModuleType:
     if name in sys.modules or not is_user_module(name, location_of(name)):
         return import_module(name)
     files = _ObservedFiles()
-    patches = [(vars(it), "open", partial(files.open, it.open)) for it in (builtins, io)]
-    patches += [(vars(os), key, partial(files.destroy, vars(os)[key])) for key in ("remove", "unlink")]
+    targets: list[Any] = [(builtins, "open", ("file", "mode")), (io, "open", ("file", "mode"))]
+    targets += [(os, *each) for each in _OF_OS.items()]
+    patches = [(vars(it), key, partial(files.call, vars(it)[key], names)) for it, key, names in targets]
     for namespace, key, patch in patches:
         namespace[key] = patch
     try:
@@ -57,22 +67,25 @@ class _ObservedFiles:
         self._sizes: dict[str, int] = {}
         self._opened = WeakSet[io.IOBase]()  # A strong reference would delay the write of `open(...).write(...)`.
 
-    def open(self, real: Any, /, *arguments: Any, **options: Any) -> Any:
-        mode = arguments[1] if len(arguments) > 1 else options.get("mode", "r")
-        return self.destroy(real, *arguments, **options) if "w" in str(mode) else real(*arguments, **options)
-
-    def destroy(self, real: Any, /, *arguments: Any, **options: Any) -> Any:
-        """Call a function that empties or deletes the file in its first argument."""
+    def call(self, real: Any, names: Sequence[str], /, *arguments: Any, **options: Any) -> Any:
+        """Call a function whose first arguments have these names, after noting the files that it may destroy."""
         if threading.get_ident() != self._thread:
             return real(*arguments, **options)
-        with suppress(OSError, LookupError, TypeError, ValueError):  # The real function reports these.
-            folder = f"/proc/self/fd/{options['dir_fd']}" if options.get("dir_fd") else ""  # As in `shutil.rmtree`.
-            found = os.lstat(path := os.path.join(os.path.realpath(folder), os.fsdecode(arguments[0])))
-            # A newer file may be a temporary one that the import has written itself.
-            self._sizes.setdefault(path, found.st_size if found.st_mtime < self._began_s else 0)
+        given = dict(zip(names, arguments, strict=False)) | options
+        for name in given.keys() & {"file", "path", "src", "dst"}:
+            with suppress(OSError, TypeError, ValueError):  # The real function reports these.
+                is_read = "file" in given and "w" not in given.get("mode", "r")
+                if not is_read and given.get("flags", os.O_TRUNC) & os.O_TRUNC:
+                    self._note(given[name], given.get("dir_fd", given.get(f"{name}_dir_fd")))
         if isinstance(result := real(*arguments, **options), io.IOBase):
-            self._opened.add(result)
+            self._opened.update([result] if result.writable() else ())
         return result
+
+    def _note(self, file: Any, folder: int | None) -> None:
+        path = os.path.realpath(os.path.join(f"/proc/self/fd/{folder}" if folder else "", os.fsdecode(file)))
+        found = os.stat(path)
+        # A newer file may be a temporary one that the import has written itself.
+        self._sizes.setdefault(path, found.st_size if found.st_mtime < self._began_s and S_ISREG(found.st_mode) else 0)
 
     def finish(self) -> list[str]:
         """Stop observing, and return the files that have lost data."""
@@ -86,5 +99,5 @@ class _ObservedFiles:
 def _has_shrunk(path: str, size: int) -> bool:
     """Return whether a file that had data is gone, empty, or shorter by more than SHRINKAGE_BYTES."""
     with suppress(OSError):
-        return os.lstat(path).st_size < max(size - SHRINKAGE_BYTES, min(size, 1))
+        return os.stat(path).st_size < max(size - SHRINKAGE_BYTES, min(size, 1))
     return size > 0
