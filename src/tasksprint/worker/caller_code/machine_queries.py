@@ -186,7 +186,7 @@ def is_draw(value: Any) -> bool:
     """Return whether a value is a random generator, its class, a method of one, or numpy's module of such methods."""
     owner = value.__self__ if type(value) in (MethodType, BuiltinFunctionType) else value
     kind = owner if type(owner) is type else type(owner)
-    is_generator = kind is SystemRandom or layout.library_name(kind) in layout.GENERATORS
+    is_generator = kind is SystemRandom or layout.library_name(kind).partition(".")[2] in layout.GENERATORS
     return is_generator or value is sys.modules.get("numpy.random", is_draw)
 
 

@@ -115,7 +115,7 @@ def may_be_name(value: Any) -> bool:
     if type(value) is int:
         return value == os.getpid()
     is_text = type(value) is str and (len(value) >= NAME_CHARS or str(os.getpid()) in value)
-    return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "UUID"
+    return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "uuid.UUID"
 
 
 def may_be_address(value: Any) -> bool:

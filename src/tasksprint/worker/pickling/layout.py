@@ -46,9 +46,10 @@ _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
 _BASES = frozenset([object, dict, list, OrderedDict, defaultdict, SimpleNamespace, CellType])
 _FUNCTION_ATTRIBUTES = ("__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__")
 # These are compared by identity, but are pickled by name or are not state.
-_NEVER_SHARED = frozenset(
-    ["Logger", "RootLogger", "ufunc", "_ArrayFunctionDispatcher", "PickleBuffer", "memoryview", "ellipsis", "NAType"]
-)
+_NEVER_SHARED = frozenset([
+    "builtins.ellipsis", "builtins.memoryview", "logging.Logger", "logging.RootLogger", "numpy.ufunc",
+    "numpy._ArrayFunctionDispatcher", "pandas.NAType", "pickle.PickleBuffer",
+])  # fmt: skip
 
 _T = TypeVar("_T")
 # A string is the name of an attribute, a tuple holds a key, and an integer is a position.
@@ -129,8 +130,8 @@ def is_native(kind: type) -> bool:
 
 @once_per_class
 def library_name(kind: type) -> str:
-    """Return the name of a library's class, which need not be imported to be recognized. A user's class has ""."""
-    return kind.__name__ if is_library(str(kind.__module__).partition(".")[0]) else ""
+    """Return a name like "numpy.memmap" for a library's class, so that a test needs no import. A user's has ""."""
+    return f"{top}.{kind.__name__}" if is_library(top := str(kind.__module__).partition(".")[0]) else ""
 
 
 def is_array(value: Any) -> bool:

@@ -19,7 +19,10 @@ from tasksprint.worker.pickling import blobs, by_value, effects, layout, sentine
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
-_FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
+_FAITHFUL = frozenset([
+    "_thread.RLock", "_thread.lock", "builtins.bytearray", "builtins.cell", "builtins.function", "builtins.set",
+    "collections.deque", "functools.partial", "numpy.ndarray",
+])  # fmt: skip
 _ADDRESS_MIN = 1 << 32
 NumberOf = Callable[[Any], int | None]
 
@@ -60,7 +63,9 @@ class _ContentsPickler(Pickler):
         return number
 
     def reducer_override(self, value: Any) -> Any:
-        if type(value) is io.TextIOWrapper or layout.library_name(type(value)) == "memmap":
+        # cloudpickle writes the output streams by name.
+        is_named = value is not self._root and (value is sys.stdout or value is sys.stderr)
+        if (type(value) is io.TextIOWrapper and not is_named) or layout.library_name(type(value)) == "numpy.memmap":
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
@@ -234,7 +239,7 @@ def overwrite(own: Any, copy: Any) -> bool:
             own.extend(copy)
         elif layout.is_array(own) and (own.shape, own.dtype) == (copy.shape, copy.dtype):
             own[...] = copy
-        elif layout.library_name(kind) == "Generator":
+        elif layout.library_name(kind) == "numpy.Generator":
             own.bit_generator.state = copy.bit_generator.state
         elif is_generator(own) or kind in (io.StringIO, io.BytesIO):
             own.__setstate__(copy.__getstate__())
