@@ -96,6 +96,13 @@ class Table:
     def __init__(self): self.rows = [Shift]
     def __getstate__(self): return vars(self)
     def shifts(self): return [each is Shift and each.name for each in self.rows]
+class Channel:
+    def __init__(self): self.name, self._outputs = "main", []
+    def attach(self, output): self._outputs.append(output)
+    def describe(self): return self.name, len(self._outputs)
+channel = Channel()
+class Pool:  # As in CatBoost.
+    def __init__(self, rows): self.rows = rows
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -379,3 +386,20 @@ def test_a_receiver_of_the_script_causes_a_warning_unless_the_initializer_connec
 def test_a_librarys_instance_keeps_its_identity_in_a_pickled_part_of_a_module(tmp_path):
     (tmp_path / "lab.py").write_text("import shelf\nTABLE = shelf.Table()")
     compare(tmp_path, "import lab; lab.TABLE.rows *= 2; lab.TABLE.rows[0].name = 'new'", "lab.TABLE.shifts()")
+
+
+def test_an_object_keeps_its_private_state_when_that_can_no_longer_be_sent(tmp_path):
+    text = """
+        import socket, tasksprint
+        from shelf import channel
+        with tasksprint.Executor(1) as ex, socket.socket() as link:
+            print(ex.submit(lambda: channel.describe()).result())
+            channel.attach(link); channel.name = "other"
+            print(ex.submit(lambda: channel.describe()).result())
+    """
+    assert run(tmp_path, text).stdout == "('main', 0)\n('other', 0)\n"
+
+
+def test_a_librarys_class_named_pool_is_ordinary_data(tmp_path):
+    (tmp_path / "lab.py").write_text("import shelf\nDATA = shelf.Pool([1])")
+    compare(tmp_path, "import lab; lab.DATA.rows.append(2)", "lab.DATA.rows")

@@ -24,7 +24,7 @@ from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.caller_code.weak_receivers import receivers_in
+from tasksprint.worker.caller_code.unsent_receivers import files_in, receivers_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
@@ -183,8 +183,10 @@ class ModuleObjects:
 
     def _setup_flags(self, node: NumberedObject) -> frozenset[str]:
         """Return the attributes with which a library's global records that it has been set up."""
-        is_global = node.parent in self.nodes and self.nodes[node.parent].place is not None
-        return _flags_of(type(node.value)) if is_global and _is_of_library(node.value) else frozenset()
+        return _flags_of(type(node.value)) if self._is_library_global(node) else frozenset()
+
+    def _is_library_global(self, node: NumberedObject) -> bool:
+        return node.parent in self.nodes and self.nodes[node.parent].place is not None and _is_of_library(node.value)
 
     def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
@@ -285,6 +287,7 @@ class ModuleObjects:
             own = set() if _is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
             weak = receivers_in(value) if _is_of_library(value) else {}
             found.receivers = [it for each in weak.values() for it in each]
+            found.receivers += files_in(value) if self._is_library_global(node) else []
             unsent = (private - own) | weak.keys()
             fields = {step: it for step, it in fields.items() if step not in unsent}
         elif kind == graph.OBJECT:
@@ -394,7 +397,7 @@ def _is_own_pool(kind: type) -> bool:
 
 def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
-    kind, made_by = type(value), layout.library_name(type(value))
+    kind, made_by = type(value), layout.library_name(type(value)).partition(".")[2]
     is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
     home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)
     is_assigned = Place(home[0], home[1], name) in script_code.uses.assigned
@@ -404,7 +407,8 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
         return True
-    if made_by == "Pool" or issubclass(kind, Executor):  # Calls cannot use the script's processes or threads.
+    # Calls cannot use the script's processes or threads.
+    if issubclass(kind, Executor) or (made_by and hasattr(kind, "imap_unordered")):
         return True
     with suppress(ValueError):  # A file may have been detached.
         if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:

@@ -38,7 +38,7 @@ from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
-from tasksprint.worker.caller_code.weak_receivers import MissingReceivers
+from tasksprint.worker.caller_code.unsent_receivers import MissingReceivers
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
@@ -271,7 +271,7 @@ class ModuleState:
         record = self._applied[number] = self._records[number]
         try:
             if record.kind == graph.LEAF:
-                return self._leaf(number, is_first=True)
+                return self._leaf(number, None)
             if record.kind == graph.TUPLE:
                 return self._tuple(number)
             self._unfilled(number)
@@ -350,8 +350,8 @@ class ModuleState:
         is_same = own is not None and len(own) == len(items) and all(a is b for a, b in zip(own, items, strict=True))
         return own if is_same else self._own.bind(number, tuple(items))
 
-    def _leaf(self, number: int, *, is_first: bool) -> Any:
-        record, own = self._records[number], self._objects.get(number, MISSING)
+    def _leaf(self, number: int, old: Record | None) -> Any:
+        record, own, is_first = self._records[number], self._objects.get(number, MISSING), old is None
         digest, data = record.content
         if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
             return own  # The file is newer than the script's pickle of it.
@@ -388,6 +388,8 @@ class ModuleState:
             self._records.report(number, None, f"its pickle leaves out {lost}")
         if number not in self._own.rewinders:
             self.import_effects.remember(number)
+        if old and record.is_internal and trial_copies.digest(own, self._own.number_of) != old.content[0]:
+            self._keep_attributes(own, copy, old)
         if trial_copies.overwrite(own, copy):
             # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
             unused = object()
@@ -398,6 +400,16 @@ class ModuleState:
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._own.bind(number, copy)
+
+    def _keep_attributes(self, own: Any, copy: Any, old: Record) -> None:
+        """Give a new copy of a leaf the worker's value of each attribute that the script has not changed."""
+        is_inline = old.kind == graph.LEAF and type(old.content[1]) is tuple  # An earlier upload may be gone.
+        if is_inline and layout.is_open(type(own)) and type(own) is type(copy):
+            digest = partial(trial_copies.digest, number_of=self._own.number_of)
+            before, new = layout.fields_of(self._load(old.content[1])), layout.fields_of(copy)
+            for step, each in layout.fields_of(own).items():
+                if isinstance(step, str) and digest(before.get(step)) == digest(new.get(step)):
+                    layout.set_field(copy, step, each)
 
     def _load_beside(self, number: int, data: Any) -> Any:
         """Load a leaf that the worker has too. Return the worker's if a copy would only duplicate its classes."""
@@ -461,7 +473,7 @@ class ModuleState:
             self._records.report(number, None, f"it cannot be sent, because {new.content}")
         elif new.kind != graph.LEAF:
             self._fill(number, old)
-        elif (after := self._leaf(number, is_first=False)) is not before:
+        elif (after := self._leaf(number, old)) is not before:
             for holder, record in self._applied.items():
                 if [number] in record.fields.values() and record.kind != graph.TUPLE:
                     fields = layout.fields_of(self._objects[holder])
@@ -554,7 +566,8 @@ class ModuleState:
 
     def _is_deleted(self, number: int, step: Step, own: Any, *, is_first: bool) -> bool:
         record = self._records[number]
-        if is_first and not record.is_whole:
+        # The record of an object that has become a resource no longer lists its private attributes.
+        if not record.is_whole and (is_first or (record.kind == graph.OBJECT and str(step).startswith("_"))):
             return False
         if is_first and record.kind != graph.OBJECT and self._may_be_unlisted(record, step, own):
             return False

@@ -1,23 +1,38 @@
-"""Handles a library's object that has weak references to functions, as a signal of blinker or Django has.
+"""Handles the receivers of a library's object that cannot be sent: weakly referenced functions, and open files.
 
-Those cannot be sent. A worker keeps the receivers that its own imports connect, and warns if the script has others.
+A signal of blinker or Django has the former, and loguru's logger the latter. A worker keeps the receivers that its own
+imports connect, and warns if the script has others.
 """
 
 from __future__ import annotations
 
+import io
+import os
 from collections import Counter
+from itertools import islice
 from types import FunctionType, MethodType
 from typing import Any
 from weakref import ReferenceType
 
 from tasksprint.worker.caller_code.counterparts import Counterparts
-from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling import layout, transient
+
+SEARCHED_PARTS = 2_000
+A_FILE = "a log or output file"  # Files are only counted, because a name may have the time or the process id in it.
 
 
 def receivers_in(signal: Any) -> dict[layout.Step, list[str]]:
     """Return the names of the functions in each list or dict of an object that refers to one of them weakly."""
     fields = layout.fields_of(signal).items()
     return {step: _functions_in(each) for step, each in fields if _functions_in(each, is_weak_only=True)}
+
+
+def files_in(value: Any) -> list[str]:
+    """Return `A_FILE` for each file that an object writes to, other than through `logging` or a temporary file."""
+    walked: Any = ((type(holder), it) for _, holder, it in islice(layout.walk(value), SEARCHED_PARTS))
+    parts = (it for holder, it in walked if not transient.is_handle(holder))
+    files = (it for it in parts if issubclass(type(it), io.IOBase) and os.path.isfile(transient.file_of(it)))
+    return [A_FILE for each in files if each.writable()]
 
 
 def _functions_in(container: Any, *, is_weak_only: bool = False) -> list[str]:
@@ -38,6 +53,7 @@ class MissingReceivers:
         for number in filter(objects.__contains__, records.hints.receivers.keys() - self._compared):
             self._compared.add(number)
             present = Counter(it for each in layout.fields_of(objects[number]).values() for it in _functions_in(each))
+            present.update(files_in(objects[number]))
             if missing := Counter(records.hints.receivers[number]) - present:
                 reason = f"only the script has connected {min(missing)} to it"
                 records.report(number, None, reason, "Connect it in an initializer")
