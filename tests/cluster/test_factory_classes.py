@@ -84,3 +84,17 @@ def read(): return it() if callable(it := KINDS["Reader"]().value) else getattr(
 """
     done = run(tmp_path, base, "print(ex.submit(lab.read).result())", change="lab.define(lab.VALUES()[1])")
     assert (done.stdout, done.stderr) == ("9\n", "")
+
+
+@pytest.mark.parametrize("qualified", ["f'Table{at}.Error'", "'Error'"])
+def test_different_classes_of_one_name_in_one_value_are_not_registered_again(tmp_path, qualified):
+    (tmp_path / "lab.py").write_text(f"""
+LISTED = []
+class Base:
+    def __init_subclass__(kind): LISTED.append(1)
+ALL = [type("Error", (Base,), dict(rate=at, __qualname__={qualified})) for at in range({CONTAINER_ITEMS + 1})]
+def look(): return len(LISTED), len({{*ALL}}), len(Base.__subclasses__())
+""")
+    line = "print(ex.submit(lab.look).result() == lab.look())"
+    done = script(tmp_path, f"import lab, tasksprint\nwith tasksprint.Executor(1) as ex: {line}")
+    assert (done.stdout, done.stderr) == ("True\n", "")

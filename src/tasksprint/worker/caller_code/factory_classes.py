@@ -36,18 +36,22 @@ class StandIns:
 
     def _find(self, identifier: str, make: object, arguments: tuple[Any, ...]) -> type:
         self.are_used = True
-        return self._by_name[arguments[1]]  # All forms of `by_value.skeleton_of` have the name there.
+        # See `by_value.skeleton_of`. An enumeration has its qualified name among the arguments.
+        return self._by_name[arguments[2] if type(arguments[2]) is str else arguments[3]["__qualname__"]].pop(0)
 
     def _note_state(self, kind: type, state: dict[str, Any]) -> None:
         self._states.append((kind, state))
 
     @cached_property
-    def _by_name(self) -> dict[str, type]:
-        found: dict[str, type] = {}
+    def _by_name(self) -> dict[str, list[type]]:
+        """The unused stand-ins, in the order in which a pickle creates those of one name."""
+        found, seen = dict[str, list[type]](), set[int]()
 
         def visit(part: Any) -> int | None:
-            if issubclass(type(part), type) and part.__name__ not in found and not by_value.is_importable(part):
-                found[part.__name__] = part
+            for kind in reversed(part.__mro__) if issubclass(type(part), type) else ():
+                if id(kind) not in seen and not by_value.is_importable(kind):
+                    found.setdefault(kind.__qualname__, []).append(kind)
+                seen.add(id(kind))
             return self._number_of(part)
 
         visit(self._own)
