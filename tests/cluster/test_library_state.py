@@ -103,6 +103,10 @@ class Channel:
 channel = Channel()
 class Pool:  # As in CatBoost.
     def __init__(self, rows): self.rows = rows
+class Config:  # As in NetworkX.
+    def __init__(self): self.use_cache = True
+    def __getstate__(self): return vars(self)
+config = Config()
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -137,6 +141,7 @@ def compare(tmp_path, line, call):
         ("from numpy import polynomial as P; P.set_default_printstyle('ascii')", "str(P.Polynomial([1, 2, 3]))"),
         ("import gettext; gettext.textdomain('a')", "gettext.textdomain()"),
         ("shelf.set_locale('fr')", "shelf.get_locale()"),
+        ("shelf.config.use_cache = False", "shelf.config.use_cache"),
         ("OPTION = shelf.Option()", "OPTION.is_unset()"),
         ("shelf._LOCALE = MARK = object()", "type(MARK), type(shelf.get_locale())"),
         ("shelf.define('scale')", "shelf.are_unset()"),

@@ -293,9 +293,9 @@ class _Walk:
     def _attribute(self, kind: type, old: Any, new: Any, name: Any) -> None:
         if old is new or old is MISSING or (is_blank(old) and (new is MISSING or name == "_fill_value")):
             return
-        if not (
-            transient.is_cache(kind, name) and (is_blank(new) or is_blank(old) or transient.is_internal(kind, name))
-        ):
+        is_setting = self._is_exact and _is_flat([old, new])  # Such as `use_cache = False`.
+        is_empty = (is_blank(new) or is_blank(old)) and not is_setting
+        if not (transient.is_cache(kind, name) and (is_empty or transient.is_internal(kind, name))):
             self._part(old, new, _ATTRIBUTE, name)
 
     def _contents(self, old: Any, new: Any, native: type) -> None:
