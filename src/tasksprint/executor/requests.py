@@ -13,7 +13,6 @@ from typing import Any
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caching import cache_key, legacy_cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
-from tasksprint.executor.caller_code.script_code import functions_run_by
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
@@ -74,8 +73,8 @@ class Requests:
         what = f"the initializer {name_of(initializer)}"
         which = partial(which_argument, arguments, {}, what, self._owner, LendingPickler)
         made = pickled((initializer, arguments), self._owner, lambda: which() or what, pickler=LendingPickler)
+        self._snapshots.note_initializer(initializer)
         table = self._script.table([made], {}, initializes=True)
-        self._snapshots.of_initializer = functions_run_by(initializer)
         self.contexts.initializer = travelling(made, self._owner), table
         if names := _private_globals_assigned(initializer):
             warn_user(

@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 from collections import Counter, deque
-from collections.abc import Hashable
+from collections.abc import Container, Hashable
 from concurrent.futures import Executor
 from contextlib import suppress
 from contextvars import ContextVar
@@ -74,12 +74,15 @@ class Described:
 class ModuleObjects:
     """The numbered objects. They are kept alive, so that their `id` stays valid."""
 
-    def __init__(self, *, has_script: bool) -> None:
-        """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
+    def __init__(self, initialized: Container[Place | None], *, has_script: bool) -> None:
+        """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied.
+
+        The state of what is `initialized` in each worker is not sent, because its setup may refuse to run twice.
+        """
         self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
         self.script = ScriptCode()
-        self._has_script = has_script
+        self._initialized, self._has_script = initialized, has_script
         self._roots: dict[Any, int] = {}
         self._unvisited: deque[int] = deque()
         self._counts: Counter[int] = Counter()
@@ -97,7 +100,7 @@ class ModuleObjects:
         """Return the number of a root that has just this attribute of a library."""
         if place[:3] not in self._roots:
             holder = layout.follow(sys.modules[place.module], filter(None, place.holder.split(".")))
-            if holder is layout.MISSING:
+            if holder is layout.MISSING or place in self._initialized:
                 return None
             is_internal = place.is_internal and Place(*place[:3]) not in self.script.uses.places
             node = NumberedObject(holder, graph.ROOT, -1, "", self._next, is_internal, place)
@@ -136,7 +139,8 @@ class ModuleObjects:
         """
         if type(value) is FunctionType or (place := place_of(value)) is None:
             return None
-        if has_state or str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]:
+        is_plain = str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]
+        if (has_state or is_plain) and place not in self._initialized:
             root = self.root_at(place._replace(is_internal=not has_state))
             return None if root is None else self._number(value, root, place.name)
         if (key := (id(value), _REFERENCE)) not in self.numbers:
@@ -158,7 +162,7 @@ class ModuleObjects:
         key = (id(value), -1 if issubclass(kind, Enum) and holder.value is kind else holder.root)
         if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
             return known
-        if holder.place is None and layout.has_identity(kind):
+        if holder.place is None and (layout.has_identity(kind) or layout.is_proxy(kind)):
             # The script may change what an attribute that it names leads to.
             has_state = not holder.hides_parts or step in self.script.mentioned
             if (number := self.number_in_library(value, has_state=has_state)) is not None:
@@ -204,6 +208,8 @@ class ModuleObjects:
         is_registry = kind is WeakValueDictionary or (is_store and len(value) <= layout.ITEMS_MAX)
         is_registry &= not node.is_internal
         if kind in (ContextVar, threading.local) or is_member or is_registry:  # These can only be changed in place.
+            return graph.OBJECT
+        if holder.place is not None and layout.is_proxy(kind):  # Its copy would be the object behind it.
             return graph.OBJECT
         if kind is tuple:
             return graph.TUPLE

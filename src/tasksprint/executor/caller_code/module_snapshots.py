@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, script_names, watches
+from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
@@ -40,14 +41,15 @@ class ModuleSnapshots:
     def __init__(self, owner: Owner | None) -> None:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
-        self.of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
+        self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
+        self._initialized: set[Place | None] = set()  # The libraries' proxies that those set up.
         self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
         """Forget all records, because a module has been reloaded."""
         self.generation, self.script = generation, script_code.ScriptCode()
-        self._objects = ModuleObjects(has_script=self._owner is not None)
+        self._objects = ModuleObjects(self._initialized, has_script=self._owner is not None)
         self._base: dict[int, Described] = {}
         self._changes: dict[int, Described] = {}
         self._linked: dict[str, list[int]] = {}  # The objects that each global of the script refers to.
@@ -62,6 +64,13 @@ class ModuleSnapshots:
         self.changes = Pickled(b"", [])
         self.version = 0  # It grows when the snapshot does.
 
+    def note_initializer(self, initializer: object) -> None:
+        codes = script_code.functions_run_by(initializer)
+        self._of_initializer = set(map(route_to, codes))
+        calls = ((code, each) for code in codes for each in code.effects if each.is_for_effect)
+        receivers = (code.objects_on(each.path)[-2] for code, each in calls)
+        self._initialized.update(place_of(each) for each in receivers if layout.is_proxy(type(each)))
+
     # --- For the script's globals ---
 
     def link(self, name: str, parts: dict[int, Any], whole: Any) -> dict[int, int]:
@@ -75,7 +84,9 @@ class ModuleSnapshots:
             issubclass(type(whole), NAMED) or id(whole) in parts or id(whole) in self.script.uses.written_into
         )
         is_imported = type(whole).__dictoffset__ and any(name == variable for _, variable in self.script.imports)
-        if number is None and is_constant and is_imported:  # Such as a token type of Pygments.
+        if number is None and is_imported and layout.is_proxy(type(whole)):
+            number = objects.number_in_library(whole, has_state=True)
+        elif number is None and is_constant and is_imported:  # Such as a token type of Pygments.
             number = objects.number_in_library(whole, has_state=False)
         if number is not None:
             found[id(whole)] = number
@@ -137,7 +148,7 @@ class ModuleSnapshots:
             changed_results={parts[key]: each for key, each in script.changed_among(parts.keys()).items()},
             rows={number: count for number, each in opaque if (count := transient.rows_in_memory(each))},
             files={number: path for number, each in opaque if (path := self._file_of(each))},
-            of_initializer=self.of_initializer,
+            of_initializer=self._of_initializer,
             seeded=script.seeded_modules(),
             empty_caches={it for it, each in cached if each.__module__ in modules and not each.cache_info().currsize},
             subclasses=self.subclasses,

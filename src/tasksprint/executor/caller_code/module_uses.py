@@ -12,7 +12,7 @@ from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, own_dict
+from tasksprint.worker.pickling.layout import has_identity, is_proxy, own_dict
 from tasksprint.worker.pickling.module_locations import is_library
 
 _FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
@@ -50,7 +50,7 @@ class ModuleUses:
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Follow the path of an effect, whose variable has this value."""
-        if has_identity(type(value)) and type(value) is not FunctionType and (owner := place_of(value)):
+        if _may_change(effect, value) and type(value) is not FunctionType and (owner := place_of(value)):
             self.places[owner] = None
         place = Place("", "", "")
         for position, name in enumerate(effect.path[1:], 2):
@@ -66,7 +66,7 @@ class ModuleUses:
             place = Place(module, holder, name)
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
             self.qualified.add(f"{place.module}.{name}")
-            is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
+            is_data = _may_change(effect, value) and not hasattr(type(value), "__get__") and not name.startswith("__")
             if (effect.action, position) == (ASSIGNS, len(effect.path)):
                 self.assigned.add(place)
             if is_library(place.module) and (is_data or place in self.assigned):
@@ -83,3 +83,7 @@ class ModuleUses:
                 self.unrepeated.add((top, value.__name__))
             elif type(value) is FunctionType:
                 self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
+
+
+def _may_change(effect: Effect, value: Any) -> bool:
+    return has_identity(type(value)) or (is_proxy(type(value)) and (effect.is_for_effect or effect.action == ASSIGNS))

@@ -23,13 +23,12 @@ from tasksprint.executor.caller_code.imported_code import code_on_disk, function
 from tasksprint.executor.caller_code.library_objects import Place
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
-from tasksprint.worker.caller_code.owners import Owner, route_to
+from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import (
     CONTAINER_ITEMS,
-    Route,
     global_at,
     has_identity,
     length,
@@ -243,14 +242,14 @@ def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
             yield id(holder), id(dict.get(holder, key) if isinstance(holder, dict) else list.__getitem__(holder, key))
 
 
-def functions_run_by(function: Any) -> set[Route]:
+def functions_run_by(function: Any) -> list[Code]:
     """Return a function of the user's, and those that it may call."""
     function = function.func if type(function) is partial else function
     function, receivers = (function.__func__, [function.__self__]) if type(function) is MethodType else (function, [])
     if type(function) is not FunctionType or not is_user_scope(function.__globals__):
-        return set()
+        return []
     start = Code(function.__code__, function.__globals__, by_parameter(function.__code__, receivers, ()))
-    return set(map(route_to, islice(called_from([start]), CALLED_MAX)))
+    return list(islice(called_from([start]), CALLED_MAX))
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

@@ -676,7 +676,7 @@ class ModuleState:
 
 def _lost_by_pickle(value: Any) -> str | None:
     with suppress(pickle.UnpicklingError):
-        return None if hasattr(value, "__array_finalize__") else trial_copies.first_loss(value, [value])
+        return None if hasattr(type(value), "__array_finalize__") else trial_copies.first_loss(value, [value])
     return None
 
 

@@ -116,6 +116,12 @@ def is_open(kind: type) -> bool:
     return not issubclass(kind, Enum) and all(each in _BASES or not is_native(each) for each in kind.__mro__)
 
 
+@once_per_class
+def is_proxy(kind: type) -> bool:
+    """Return whether an instance forwards its attributes, its hash and its pickle, as Django's `settings` does."""
+    return is_open(kind) and has_own_pickling(kind) and hasattr(kind, "__getattr__") and not has_identity(kind)
+
+
 def is_native(kind: type) -> bool:
     """Return whether a class, apart from its bases, is written in another language than Python."""
     if kind.__flags__ & _IMMUTABLE_TYPE or not kind.__flags__ & _HEAP_TYPE:
