@@ -19,7 +19,7 @@ from importlib import import_module
 from types import MethodType, ModuleType
 from typing import Any
 
-from tasksprint.sdk.import_hook import ImportHook, being_imported
+from tasksprint.sdk.import_hook import ImportHook, being_imported, is_complete
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
@@ -86,6 +86,7 @@ class UsersSeeds:
     def __init__(self) -> None:
         self.modules: set[str] = set()
         self.is_watching = False
+        self.of_task = frozenset[str]()  # The generators that the user's code has seeded at all since this task began.
         self.salts: dict[str, int] = {}  # What to mix into each task's seed, by module.
         # The latest states that the block has read from our generators. Putting one back is not seeding.
         self.read_states: list[Any] = []
@@ -95,6 +96,12 @@ class UsersSeeds:
 
     def __exit__(self, *error: object) -> None:
         self.is_watching, self.read_states = False, []
+
+    @contextmanager
+    def ignoring(self) -> Iterator[None]:
+        before, self.is_watching = (self.is_watching, self.of_task), False
+        yield
+        self.is_watching, self.of_task = before
 
     def note_call(self, module: str, function: str, given: tuple[Any, ...], result: Any) -> None:
         """Note a call of a function that seeds a module's generator, or reads or sets its state."""
@@ -128,7 +135,40 @@ class UsersSeeds:
             self.modules.add(name)
 
 
-torch_seeds, users_seeds = TorchSeeds(), UsersSeeds()
+class ImportDraws:
+    """Gives an import its own random numbers. Otherwise a task's would depend on whether it is its worker's first.
+
+    A generator that the user's code seeds before or during the import is left alone, as in a process pool.
+    """
+
+    def __init__(self) -> None:
+        self._states: dict[str, Any] | None = None  # The states to put back, while an import is running.
+
+    @contextmanager
+    def set_apart(self) -> Iterator[None]:
+        if self._states is not None or len(sys._current_frames()) > 1:  # Another thread would repeat its numbers.
+            yield
+            return
+        self._states = states = dict[str, Any]()
+        try:
+            for name in filter(is_complete, _SETTERS.keys() & sys.modules.keys()):
+                self.branch(name)
+            yield
+        finally:
+            self._states = None
+            for name in states.keys() - users_seeds.of_task:
+                with users_seeds.ignoring():
+                    getattr(sys.modules[name], _SETTERS[name])(states[name])
+
+    def branch(self, name: str) -> None:
+        """Move a generator to another sequence, if an import is running."""
+        if self._states is not None and name in _SETTERS.keys() - users_seeds.of_task - users_seeds.modules:
+            with users_seeds.ignoring():
+                self._states[name] = _state_of(name)
+                sys.modules[name].seed(int(sys.modules[name].random() * 2**32))
+
+
+torch_seeds, users_seeds, import_draws = TorchSeeds(), UsersSeeds(), ImportDraws()
 
 
 def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
@@ -143,6 +183,7 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
         yield
         seeders.append(_seeder(name, sys.modules[name]))
         seeders[-1](current())
+        import_draws.branch(name)
 
     ImportHook(seeding, _WATCHED.__contains__).install()
     return seeders
@@ -203,7 +244,7 @@ def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
         if name not in users_seeds.modules:
             mixed = number ^ users_seeds.salts.get(name, 0)
             seed([mixed & 0xFFFFFFFF, mixed >> 32])
-        generators[:] = number, 0
+        generators[:] = number, 0, 0
 
     return seeder
 
@@ -217,8 +258,10 @@ def _notice_calls(module: ModuleType, function: str) -> None:
     @wraps(called)
     def noticing(*args: Any, **kwargs: Any) -> Any:
         result = called(*args, **kwargs)
-        if users_seeds.is_watching and (generator is None or args[0] is generator):
-            users_seeds.note_call(name, function, (*args[generator is not None :], *kwargs.values()), result)
+        if generator is None or args[0] is generator:
+            users_seeds.of_task |= set() if function == _GETTERS[name] else {name}
+            if users_seeds.is_watching:
+                users_seeds.note_call(name, function, (*args[generator is not None :], *kwargs.values()), result)
         return result
 
     if generator is None:
@@ -238,16 +281,17 @@ def _replace(module: ModuleType, function: str, wrapper: Any) -> None:
 def _seeded_generators(module: Any) -> list[int]:
     """Patch `numpy.random.default_rng` so that a call without a seed derives one from the task's seed.
 
-    Return the mutable pair that seeds the next generator: the task's seed, and the number of generators created so far.
+    Return the mutable state from which that follows: the task's seed, and the numbers of generators that the task and
+    its imports have created so far. The import of `scipy.stats` creates some, but only in a worker's first task.
     """
     original = module.default_rng
-    state = [0, 0]
+    state = [0, 0, 0]
 
     @wraps(original)
     def default_rng(seed: Any = None) -> Any:
         if seed is None:
-            state[1] += 1
-            seed = list(state)
+            state[1 + (is_importing := bool(being_imported()))] += 1
+            seed = [state[0], 0, state[2]] if is_importing else state[:2]
         return original(seed)
 
     default_rng.made = state  # type: ignore[attr-defined]

@@ -102,7 +102,7 @@ class TaskContext:
             restore_states()
 
     def _seed(self, seed: int) -> None:
-        self.seed = seed
+        self.seed, seeding.users_seeds.of_task = seed, frozenset()
         for source in self._seeders:
             source(seed)
 

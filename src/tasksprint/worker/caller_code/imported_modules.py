@@ -17,6 +17,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook, being_imported, is_complete
+from tasksprint.sdk.seeding import import_draws
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -27,7 +28,7 @@ from tasksprint.worker.caller_code.subclass_lists import SubclassLists
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.module_locations import is_library, is_user_spec
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
@@ -59,7 +60,7 @@ class ImportedModules:
 
     def __init__(self, code: UserCode, environment: Environment) -> None:
         self._code = code
-        self._hook = ImportHook(self._importing, self._is_watched)
+        self._hook = ImportHook(self._importing, bool, lambda spec: self._is_watched(spec.name) or is_user_spec(spec))
         self._records = Records()
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
@@ -250,8 +251,10 @@ class ImportedModules:
     @contextmanager
     def _importing(self, name: str) -> Iterator[bool]:
         is_outermost = not self._user_imports
-        with nullcontext() if (is_replaced := self._enters_cycle(name)) else self._as_in_script(name):
-            yield is_replaced
+        with import_draws.set_apart():
+            is_replaced = self._enters_cycle(name)
+            with nullcontext() if is_replaced else self._as_in_script(name):
+                yield is_replaced
         if name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
         # The comparison waits for the user's other imports, which may still fill this module's registries.
