@@ -408,3 +408,15 @@ def test_an_object_keeps_its_private_state_when_that_can_no_longer_be_sent(tmp_p
 def test_a_librarys_class_named_pool_is_ordinary_data(tmp_path):
     (tmp_path / "lab.py").write_text("import shelf\nDATA = shelf.Pool([1])")
     compare(tmp_path, "import lab; lab.DATA.rows.append(2)", "lab.DATA.rows")
+
+
+def test_a_function_that_joblib_caches_causes_no_warning(tmp_path):
+    text = """
+        import joblib, tasksprint
+        @joblib.Memory("cache", verbose=0).cache
+        def square(x): print("computed"); return x * x
+        square(2)
+        with tasksprint.Executor(1) as ex: print(*ex.map(lambda x: square(x), [2, 2]))
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("computed\n4 4\n", "")

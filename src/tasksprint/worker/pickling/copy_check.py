@@ -293,6 +293,8 @@ class _Walk:
     def _attribute(self, kind: type, old: Any, new: Any, name: Any) -> None:
         if old is new or old is MISSING or (is_blank(old) and (new is MISSING or name == "_fill_value")):
             return
+        if new is None and type(old) in (int, float) and not self._is_exact and transient.is_reset(kind, name):
+            return
         is_setting = self._is_exact and _is_flat([old, new])  # Such as `use_cache = False`.
         is_empty = (is_blank(new) or is_blank(old)) and not is_setting
         if not (transient.is_cache(kind, name) and (is_empty or transient.is_internal(kind, name))):

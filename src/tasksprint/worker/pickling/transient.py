@@ -179,6 +179,12 @@ def _has_name(kind: type, name: object) -> bool:
     return name == "_cache" and any(_is_cached_property(type(each)) for each in members)
 
 
+def is_reset(kind: type, name: object) -> bool:
+    """Return whether a library's `__getstate__` resets an attribute by name, as joblib's does with a time and an id."""
+    method = getattr(kind, "__getstate__", None)
+    return type(method) is FunctionType and is_library(method.__module__) and name in method.__code__.co_consts
+
+
 def is_internal(kind: type, name: str) -> bool:
     """Return whether an attribute is private to a library."""
     return name.startswith("_") and any(_is_of_library(base) for base in kind.__mro__[:-1])
