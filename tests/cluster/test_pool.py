@@ -73,6 +73,11 @@ def test_a_pool_cannot_be_pickled_or_created_in_a_worker(pool):
         pool.apply(make_pool)
 
 
+def test_a_recipe_that_needs_the_standard_pools_private_parts_gets_a_clear_error(pool):
+    with pytest.raises(AttributeError, match=r"tasksprint\.Pool has no attribute '_cache', which is private"):
+        multiprocessing.pool.IMapIterator(pool)  # The popular recipe for `istarmap` starts like this.
+
+
 def test_dask_takes_it_for_a_standard_pool(pool):
     dask = pytest.importorskip("dask")
     assert dask.delayed(abs)(-1).compute(scheduler="processes", pool=pool) == 1

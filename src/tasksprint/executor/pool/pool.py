@@ -357,6 +357,11 @@ class Pool(_StandardPool):
         size = 0 if self._state == "INIT" else self._processes
         return f"<tasksprint.Pool state={self._state} pool_size={size}>"
 
+    def __getattr__(self, name: str) -> NoReturn:
+        is_private = name.startswith("_") and name in vars(_StandardPool)["__init__"].__code__.co_names
+        advice = ", which is private to the standard pool: use a public method such as imap" * is_private
+        raise AttributeError(f"tasksprint.Pool has no attribute {name!r}{advice}", name=name, obj=self)
+
     @property
     def _processes(self) -> int:
         """The number of workers. Libraries read the standard pool's attribute of this name."""
