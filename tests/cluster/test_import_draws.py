@@ -16,6 +16,7 @@ SCRIPT = f"""
         import lab
         return first, ({DRAW}), lab.OF_IMPORT
     def drawn(function):
+        import lab
         with tasksprint.Executor(1, seed=1) as ex: return list(ex.map(function, range(2)))
 """
 
@@ -37,13 +38,14 @@ def test_an_import_and_its_call_draw_different_numbers(tmp_path):
 
 
 def test_a_seed_in_the_import_lasts_for_the_rest_of_the_call(tmp_path):
-    lines = "print(drawn(importing)[0][:2] == importing(0)[:2])"
+    lines = "import lab\n    with tasksprint.Executor(1) as ex:\n"
+    lines += "        print(lab.draw(0)[:2] == ex.submit(lab.draw, 0).result()[:2])"
     assert run(tmp_path, lines, seeding="random.seed(5); numpy.random.seed(5)") == "True\n"
 
 
 def test_a_seed_in_the_call_applies_to_the_import(tmp_path):
     lines = "def seeded(_): random.seed(5); numpy.random.seed(5); return importing(0)[:2]\n"
-    assert run(tmp_path, f"{lines}    print(drawn(seeded)[0] == seeded(0))") == "True\n"
+    assert run(tmp_path, f"{lines}    print(seeded(0) == drawn(seeded)[0])") == "True\n"
 
 
 def test_the_draws_of_an_import_cause_no_warning_about_a_repeated_seed(tmp_path):
@@ -60,3 +62,8 @@ def test_a_call_can_be_the_first_to_import_a_generators_own_module(tmp_path):
     """
     first, second = script(tmp_path, text).stdout.splitlines()
     assert first == second
+
+
+def test_the_generators_that_any_import_creates_do_not_count(tmp_path):
+    (tmp_path / "late.py").write_text("import numpy\nEXAMPLE = numpy.random.default_rng()")
+    assert run(tmp_path, "print(drawn(lambda _: __import__('late') and plain(0)) == drawn(plain))") == "True\n"

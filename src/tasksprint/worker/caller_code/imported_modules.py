@@ -28,7 +28,7 @@ from tasksprint.worker.caller_code.subclass_lists import SubclassLists
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
-from tasksprint.worker.pickling.module_locations import is_library, is_user_spec
+from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
@@ -60,7 +60,7 @@ class ImportedModules:
 
     def __init__(self, code: UserCode, environment: Environment) -> None:
         self._code = code
-        self._hook = ImportHook(self._importing, bool, lambda spec: self._is_watched(spec.name) or is_user_spec(spec))
+        self._hook = ImportHook(self._importing, self._is_watched)
         self._records = Records()
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
