@@ -107,6 +107,16 @@ class Config:  # As in NetworkX.
     def __init__(self): self.use_cache = True
     def __getstate__(self): return vars(self)
 config = Config()
+_local = __import__("threading").local()
+class Proxy:  # As in Celery.
+    __slots__ = ("_source", "__dict__")
+    __dict__ = property(lambda self: self._source.target.__dict__)
+    def __init__(self): object.__setattr__(self, "_source", _local)
+    def __getattr__(self, name): return getattr(self._source.target, name)
+    def __setattr__(self, name, value): setattr(self._source.target, name, value)
+    def __hash__(self): return hash(self._source.target)
+    def __reduce__(self): return self._source.target.__reduce__()
+_local.target, current = None, Proxy()
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -132,6 +142,7 @@ def compare(tmp_path, line, call):
     ("line", "call"),
     [
         ("from shelf import path", "path()"),
+        ("from shelf import current", "current.__bool__()"),
         ("from shelf import Name", "shelf.tokens()[0] is Name"),
         ("from shelf import Name; Name.colour = 1", "Name.colour"),
         ("from shelf import parser; shelf.add_option('k')", "parser.k"),

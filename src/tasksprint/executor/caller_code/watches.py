@@ -54,7 +54,7 @@ class Watches:
         if node.kind == graph.ROOT or (issubclass(kind, type) and may_be_user_module(value.__module__)):
             contents = _Contents([vars(value)] if type(vars(value)) is dict else gc.get_referents(vars(value)), [])
         elif node.kind == graph.OBJECT or (kind is set and len(value) <= layout.ITEMS_MAX):
-            holders = [value, vars(value)] if kind.__dictoffset__ else [value]
+            holders = [value, layout.own_dict(value)] if kind.__dictoffset__ else [value]
             contents = _Contents(holders, [value] if issubclass(kind, dict) else [])
         elif _is_small_array(value):
             contents = _Contents([], [value])

@@ -118,8 +118,13 @@ def is_open(kind: type) -> bool:
 
 @once_per_class
 def is_proxy(kind: type) -> bool:
-    """Return whether an instance forwards its attributes, its hash and its pickle, as Django's `settings` does."""
-    return is_open(kind) and has_own_pickling(kind) and hasattr(kind, "__getattr__") and not has_identity(kind)
+    """Return whether an instance forwards its attributes, its hash and its pickle, as Django's `settings` does.
+
+    One that forwards even its `__dict__`, as Celery's `current_app` does, has no state of its own.
+    """
+    has_state = is_open(kind) and not any(type(vars(each).get("__dict__")) is property for each in kind.__mro__)
+    forwards = hasattr(kind, "__getattr__") and type(kind.__setattr__) is FunctionType
+    return has_state and forwards and has_own_pickling(kind) and not has_identity(kind)
 
 
 def is_native(kind: type) -> bool:
