@@ -43,6 +43,12 @@ def test_the_scripts_sinks_and_levels_arrive(tmp_path, call, line, output):
     assert run(tmp_path, call, before=line) == (output, "")
 
 
+@pytest.mark.parametrize(("kept", "sink", "read"), [("[]", ".append", ""), ("io.StringIO()", "", ".getvalue()")])
+def test_a_sink_that_is_a_global_of_the_script_stays_shared(tmp_path, kept, sink, read):
+    line = f"import io; KEPT = {kept}; logger.remove(); logger.add(KEPT{sink}, format='{{message}}')"
+    assert run(tmp_path, f"lambda: logger.info('a') or print(*KEPT{read})", before=line) == (["a"] * 3, "")
+
+
 def test_a_bound_logger_has_the_same_sinks(tmp_path):
     line = f"{TO_STDOUT}; bound = logger.bind(key=2)"
     assert run(tmp_path, "lambda: bound.error('bound')", before=line) == (["bound"] * 2, "")

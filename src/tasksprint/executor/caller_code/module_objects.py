@@ -110,8 +110,24 @@ class ModuleObjects:
     def explore(self) -> None:
         """Number all objects that can be reached from those that have a number."""
         while self._unvisited:
-            if (number := self._unvisited.popleft()) in self.nodes:
+            if node := self.nodes.get(number := self._unvisited.popleft()):
                 self._fields(number)
+                holder = self.nodes.get(node.parent)
+                if node.kind == graph.LEAF and self._has_script and holder and self._is_library_global(holder):
+                    self._number_script_globals(number)
+
+    def _number_script_globals(self, leaf: int) -> None:
+        """Number the script's globals inside a leaf, so that they stay shared, as after `logger.add(lines.append)`."""
+        wanted, found = set(map(id, list(vars(sys.modules["__main__"]).values()))), list[Any]()
+
+        def visit(part: Any) -> int | None:
+            if issubclass(type(part), NAMED):
+                return 0
+            found.extend([part] if id(part) in wanted and layout.has_identity(type(part)) else ())
+            return None
+
+        for each in found if trial_copies.digest(self.nodes[leaf].value, visit) else ():
+            self._number(each, leaf, "")
 
     def forget(self, number: int) -> None:
         node = self.nodes.pop(number)
