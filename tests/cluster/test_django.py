@@ -28,6 +28,12 @@ def test_settings_that_are_configured_by_hand_arrive(tmp_path, setup, initialize
     assert (done.stdout, done.stderr) == ("3\n", "")
 
 
+def test_a_function_can_use_settings_that_only_the_initializer_configures(tmp_path):
+    lines = "with tasksprint.Executor(1, initializer=setup) as ex: print(ex.submit(work).result())"
+    done = script(tmp_path, f"import tasksprint\n{LAB}\n{lines}")
+    assert (done.stdout, done.stderr) == ("3\n", "")
+
+
 def test_settings_arrive_without_an_initializer(tmp_path):
     lines = "with tasksprint.Executor(1) as ex: print(ex.submit(lambda: settings.RATE).result())"
     done = script(tmp_path, f"import tasksprint\n{IMPORTS}getattr(settings, 'configure')(RATE=3)\n{lines}")

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from functools import partial
+from functools import partial, update_wrapper
 from operator import is_
 from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, ModuleType
@@ -202,6 +202,18 @@ class Pickler(by_value.Pickler):
         self._pickled.names |= bytecode.globals_used(value)
         self._pickled.assigned |= bytecode.globals_assigned(code)
         return make, (code, _MAIN_NAMESPACE, *rest), (attributes, {**slots, "__globals__": {}}), *others
+
+    def _dynamic_function_reduce(self, value: FunctionType) -> Any:
+        try:
+            return super()._dynamic_function_reduce(value)
+        except Exception:  # cloudpickle asks each global for its `__class__`, which a lazy proxy may fail to compute.
+            if self._main is None or value.__globals__ is not vars(self._main):
+                raise
+        modules = {name: each for name, each in vars(self._main).copy().items() if type(each) is ModuleType}
+        twin = FunctionType(value.__code__, modules, None, value.__defaults__, value.__closure__)
+        twin.__kwdefaults__ = value.__kwdefaults__
+        update_wrapper(twin, value).__dict__ = vars(value)
+        return super()._dynamic_function_reduce(twin)
 
     def _lent(self, value: Any) -> Any:
         """Return a reduction that gives a worker this very object of `multiprocessing`, or NotImplemented."""
