@@ -117,6 +117,13 @@ class Proxy:  # As in Celery.
     def __hash__(self): return hash(self._source.target)
     def __reduce__(self): return self._source.target.__reduce__()
 _local.target, current = None, Proxy()
+class Lazy:  # As in Dynaconf.
+    def __init__(self): vars(self)["_wrapped"] = {}
+    def __getattr__(self, name): return getattr(self._wrapped, name)
+    def __setattr__(self, name, value): self._wrapped[name] = value
+    def __hash__(self): return 0
+    def __reduce__(self): return dict, (self._wrapped,)
+lazy = Lazy()
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
@@ -431,3 +438,15 @@ def test_a_function_that_joblib_caches_causes_no_warning(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("computed\n4 4\n", "")
+
+
+def test_a_proxy_has_the_settings_of_both_the_script_and_the_initializer(tmp_path):
+    text = """
+        import tasksprint
+        from shelf import lazy
+        def start(): lazy.update(b=2)
+        lazy.update(a=1)
+        with tasksprint.Executor(1, initializer=start) as ex: print(ex.submit(lambda: lazy.copy()).result())
+    """
+    done = run(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("{'a': 1, 'b': 2}\n", "")

@@ -417,6 +417,11 @@ def _is_own_pool(kind: type) -> bool:
     return layout.is_of_executor(kind) and kind.__name__ in ("Executor", "Pool")
 
 
+@layout.once_per_class
+def _is_pool(kind: type) -> bool:
+    return any(it is Executor or ("imap_unordered" in vars(it) and is_library(it.__module__)) for it in kind.__mro__)
+
+
 def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
     kind, made_by = type(value), layout.library_name(type(value)).partition(".")[2]
@@ -429,8 +434,7 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
         return True
-    # Calls cannot use the script's processes or threads.
-    if issubclass(kind, Executor) or (made_by and hasattr(kind, "imap_unordered")):
+    if _is_pool(kind):  # Calls cannot use the script's processes or threads.
         return True
     with suppress(ValueError):  # A file may have been detached.
         if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:

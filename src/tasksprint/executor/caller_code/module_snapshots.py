@@ -10,6 +10,7 @@ import os
 import pickle
 import sys
 from collections.abc import Iterable, Mapping
+from types import FunctionType
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, script_names, watches
@@ -24,7 +25,7 @@ from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.subclass_lists import Name
 from tasksprint.worker.caller_code.user_code import Module
-from tasksprint.worker.pickling import blobs, layout, transient
+from tasksprint.worker.pickling import blobs, bytecode, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
@@ -42,7 +43,7 @@ class ModuleSnapshots:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
-        self._initialized: set[Place | None] = set()  # The libraries' proxies that those set up.
+        self._initialized: set[Place | None] = set()  # The proxies that those set up with a method that can refuse.
         self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
         self._reset(1)
 
@@ -67,9 +68,10 @@ class ModuleSnapshots:
     def note_initializer(self, initializer: object) -> None:
         codes = script_code.functions_run_by(initializer)
         self._of_initializer = set(map(route_to, codes))
-        calls = ((code, each) for code in codes for each in code.effects if each.is_for_effect)
-        receivers = (code.objects_on(each.path)[-2] for code, each in calls)
-        self._initialized.update(place_of(each) for each in receivers if layout.is_proxy(type(each)))
+        calls = (code.objects_on(each.path)[-2:] for code in codes for each in code.effects if each.is_for_effect)
+        for holder, method in (each for each in calls if type(each[1]) is FunctionType):
+            if layout.is_proxy(type(holder)) and bytecode.has_operation(method.__code__, "RAISE_VARARGS"):
+                self._initialized.add(place_of(holder))
 
     # --- For the script's globals ---
 
