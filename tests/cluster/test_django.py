@@ -40,6 +40,34 @@ def test_settings_arrive_without_an_initializer(tmp_path):
     assert (done.stdout, done.stderr) == ("3\n", "")
 
 
+@pytest.mark.parametrize(("line", "rates"), [("settings.RATE", "9 9"), ("settings.RATE = 4", "9 4")])
+def test_only_an_assignment_by_the_script_replaces_the_workers_value(tmp_path, line, rates):
+    text = f"""
+        import tasksprint
+        from django.conf import settings
+        settings.configure(RATE=2)
+        def start(): settings.RATE = 9
+        def read(): return settings.RATE
+        with tasksprint.Executor(1, initializer=start) as ex:
+            first = ex.submit(read).result()
+            {line}
+            print(first, ex.submit(read).result())
+    """
+    assert script(tmp_path, text).stdout == f"{rates}\n"
+
+
+def test_an_assignment_to_the_admin_site_arrives(tmp_path):
+    python(tmp_path, "-m", "django", "startproject", "shop", ".")
+    text = """
+        import django, tasksprint
+        from django.contrib.admin import site
+        django.setup()
+        site.site_header = "Mine"
+        with tasksprint.Executor(1, initializer=django.setup) as ex: print(ex.submit(lambda: site.site_header).result())
+    """
+    assert script(tmp_path, text, DJANGO_SETTINGS_MODULE="shop.settings").stdout == "Mine\n"
+
+
 TESTS = """
 from django.conf import settings
 from django.contrib.auth.models import Group, User

@@ -116,12 +116,14 @@ class Proxy:  # As in Celery.
     def __setattr__(self, name, value): setattr(self._source.target, name, value)
     def __hash__(self): return hash(self._source.target)
     def __reduce__(self): return self._source.target.__reduce__()
+    def target(self): return self._source.target
 _local.target, current = None, Proxy()
 class Lazy:  # As in Dynaconf.
     def __init__(self): vars(self)["_wrapped"] = {}
     def __getattr__(self, name): return getattr(self._wrapped, name)
     def __setattr__(self, name, value): self._wrapped[name] = value
     def __hash__(self): return 0
+    def configure(self, **values): self._wrapped.update(values)
     def __reduce__(self): return dict, (self._wrapped,)
 lazy = Lazy()
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]

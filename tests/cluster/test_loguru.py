@@ -62,6 +62,10 @@ def test_the_initializers_file_stays_when_the_script_logs(tmp_path, call, before
     assert (tmp_path / "out.log").read_text().split() == ["error"] * 2
 
 
+def test_an_initializer_that_removes_the_sinks_causes_no_warning(tmp_path):
+    assert run(tmp_path, "work", before=TO_FILE, start="logger.remove()") == ([], "")
+
+
 def test_a_modules_file_causes_no_warning_even_if_each_process_has_its_own(tmp_path):
     assert run(tmp_path, "lab.work", in_module=TO_FILE.replace("out", "{time}")) == ([], "")
     assert sorted(each.read_text() for each in tmp_path.glob("*.log")) == ["", "error\nerror\n"]

@@ -263,6 +263,9 @@ class ModuleObjects:
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
             found = {step: each for step, each in found.items() if step in self.script.mentioned and step not in flags}
+        elif node.kind == graph.OBJECT and self._is_library_global(node) and layout.is_proxy(type(value)):
+            cached = layout.cached_in(value)
+            found = {step: each for step, each in found.items() if step not in cached}
         elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
         elif node.kind == graph.FUNCTION and _is_plain_def(value):

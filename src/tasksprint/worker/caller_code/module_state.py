@@ -71,6 +71,7 @@ class ModuleState:
         self._is_initializing = False
         self._compared: set[int] = set()  # The roots whose comparison has ended. It may import other modules.
         self._buildable: set[int] = set()
+        self._proxies: set[int] = set()  # Those of libraries. A change behind one makes its cache stale.
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
         self._depth = 0
@@ -101,6 +102,9 @@ class ModuleState:
         numbers = sorted((earlier.keys() | changes.keys()) & self._applied.keys())
         self._try_updates(it for it in numbers if it in self._originals and it in self._objects)
         self._update_all(numbers)
+        for proxy in (self._objects[it] for it in self._proxies if it in self._objects):
+            for name in layout.cached_in(proxy):
+                layout.set_field(proxy, name, MISSING)
         self.run_setups()
 
     def compare(self, name: str) -> None:
@@ -198,6 +202,7 @@ class ModuleState:
                 yield
         finally:
             self._is_initializing = False
+            self.receivers.end_initializer()
             self.reopened.forget_filled()  # The initializer may choose other settings than the script.
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects.get(number)).items()
@@ -487,6 +492,8 @@ class ModuleState:
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)
+        if layout.is_proxy(type(value)) and layout.library_name(type(value)):
+            self._proxies.add(number)
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             self.import_effects.remember(number, own)

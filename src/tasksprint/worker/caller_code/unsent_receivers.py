@@ -46,7 +46,11 @@ class MissingReceivers:
     """Compares each signal once, after a call, because the initializer or that call may connect to it."""
 
     def __init__(self, own: Counterparts) -> None:
-        self._own, self._compared = own, set[int]()
+        self._own, self._compared, self._initialized = own, set[int](), set[int]()
+
+    def end_initializer(self) -> None:
+        """Note the objects that the initializer has imported. It may have replaced their files, as by a queue."""
+        self._initialized = self._own.objects.keys() & self._own.records.hints.receivers.keys()
 
     def report(self) -> None:
         records, objects = self._own.records, self._own.objects
@@ -54,6 +58,7 @@ class MissingReceivers:
             self._compared.add(number)
             present = Counter(it for each in layout.fields_of(objects[number]).values() for it in _functions_in(each))
             present.update(files_in(objects[number]))
-            if missing := Counter(records.hints.receivers[number]) - present:
+            wanted = (it for it in records.hints.receivers[number] if it != A_FILE or number not in self._initialized)
+            if missing := Counter(wanted) - present:
                 reason = f"only the script has connected {min(missing)} to it"
                 records.report(number, None, reason, "Connect it in an initializer")

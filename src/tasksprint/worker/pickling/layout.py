@@ -120,11 +120,19 @@ def is_open(kind: type) -> bool:
 def is_proxy(kind: type) -> bool:
     """Return whether an instance forwards its attributes, its hash and its pickle, as Django's `settings` does.
 
-    One that forwards even its `__dict__`, as Celery's `current_app` does, has no state of its own.
+    Such a proxy is set up through a public method. One without any, like `admin.site`, sets itself up in each process.
+    One that forwards even its `__dict__`, like Celery's `current_app`, has no state of its own.
     """
-    has_state = is_open(kind) and not any(type(vars(each).get("__dict__")) is property for each in kind.__mro__)
     forwards = hasattr(kind, "__getattr__") and type(kind.__setattr__) is FunctionType
-    return has_state and forwards and has_own_pickling(kind) and not has_identity(kind)
+    if not (forwards and is_open(kind) and has_own_pickling(kind)) or has_identity(kind):
+        return False
+    members = [(name, type(each)) for base in kind.__mro__ for name, each in vars(base).items()]
+    return ("__dict__", property) not in members and any(it is FunctionType and name[0] != "_" for name, it in members)
+
+
+def cached_in(proxy: Any) -> set[str]:
+    """Return the public attributes of a proxy. It forwards assignments, so these only cache what it has looked up."""
+    return {name for name in own_dict(proxy) if not name.startswith("_")}
 
 
 def is_native(kind: type) -> bool:
