@@ -94,3 +94,15 @@ def test_parallel_tests_can_override_settings(tmp_path):
     (tmp_path / "shop" / "tests.py").write_text(TESTS)
     report = script(tmp_path, RUNNER, DJANGO_SETTINGS_MODULE="shop.settings").stderr
     assert "Ran 2 tests" in report and "Warning" not in report
+
+
+def test_a_lazy_object_that_the_script_has_changed_through_a_method_is_copied(tmp_path):
+    text = """
+        import io, tasksprint
+        from django.conf import settings
+        from django.core.files.storage import default_storage
+        settings.configure(STORAGES={"default": {"BACKEND": "django.core.files.storage.InMemoryStorage"}})
+        default_storage.save("a", io.BytesIO(b"x"))
+        with tasksprint.Executor(1) as ex: print(ex.submit(lambda: default_storage.exists("a")).result())
+    """
+    assert script(tmp_path, text).stdout == "True\n"

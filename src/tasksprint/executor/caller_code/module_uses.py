@@ -22,7 +22,8 @@ class ModuleUses:
     """What some code does with the attributes of modules and classes."""
 
     def __init__(self) -> None:
-        self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
+        # The `id` of each object inside which it assigns something, or which is a wrapper that it calls for an effect.
+        self.written_into: set[int] = set()
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
         self.passed: set[str] = set()  # The modules that it uses as values.
@@ -58,7 +59,9 @@ class ModuleUses:
             if name == "__dict__" and is_module:
                 break
             if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
-                self.written_into.update([id(value)] if effect.action == ASSIGNS else ())
+                is_wrapper = hasattr(type(value), "__getattr__") and not has_identity(type(value))
+                if effect.action == ASSIGNS or (effect.is_for_effect and is_wrapper):
+                    self.written_into.add(id(value))
                 return
             if not is_module and position < len(effect.path):
                 value = library_stores.owner_of(value, name)
