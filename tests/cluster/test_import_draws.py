@@ -67,3 +67,11 @@ def test_a_call_can_be_the_first_to_import_a_generators_own_module(tmp_path):
 def test_the_generators_that_any_import_creates_do_not_count(tmp_path):
     (tmp_path / "late.py").write_text("import numpy\nEXAMPLE = numpy.random.default_rng()")
     assert run(tmp_path, "print(drawn(lambda _: __import__('late') and plain(0)) == drawn(plain))") == "True\n"
+
+
+def test_an_import_does_not_call_a_mock_of_the_generator(tmp_path):
+    (tmp_path / "quiet.py").write_text("RATE = 2")
+    lines = "import quiet\n    def mocked(_):\n        from unittest.mock import patch\n"
+    lines += "        with patch('random.random', side_effect=[0.5]):\n"
+    lines += "            import quiet\n            return random.random()\n"
+    assert run(tmp_path, f"{lines}    print(drawn(mocked))") == "[0.5, 0.5]\n"

@@ -165,7 +165,9 @@ class ImportDraws:
         if self._states is not None and name in _SETTERS.keys() - users_seeds.of_task - users_seeds.modules:
             with users_seeds.ignoring():
                 self._states[name] = _state_of(name)
-                sys.modules[name].seed(int(sys.modules[name].random() * 2**32))
+                # A call may have replaced the module's functions by mocks.
+                generator = sys.modules[name]._inst if name == "random" else sys.modules[name].mtrand._rand
+                generator.seed(int(generator.random() * 2**32))
 
 
 torch_seeds, users_seeds, import_draws = TorchSeeds(), UsersSeeds(), ImportDraws()
