@@ -56,7 +56,7 @@ def test_a_bound_logger_has_the_same_sinks(tmp_path):
 
 @calls
 @pytest.mark.parametrize("before", ["logger.remove()", TO_FILE])
-def test_the_initializers_file_stays_when_the_script_logs(tmp_path, call, before):
+def test_the_initializers_file_stays_when_the_script_changes_another_setting(tmp_path, call, before):
     between = "logger.disable('other')"
     assert run(tmp_path, call, before=before, start=TO_FILE, between=between) == ([], "")
     assert (tmp_path / "out.log").read_text().split() == ["error"] * 2

@@ -99,6 +99,7 @@ class UsersSeeds:
 
     @contextmanager
     def ignoring(self) -> Iterator[None]:
+        """Do not count what the block does to a generator as the user's seeding."""
         before, self.is_watching = (self.is_watching, self.of_task), False
         yield
         self.is_watching, self.of_task = before
@@ -136,7 +137,7 @@ class UsersSeeds:
 
 
 class ImportDraws:
-    """Gives an import its own random numbers. Otherwise a task's would depend on whether it is its worker's first.
+    """Gives an import its own random numbers, so that a task's numbers do not depend on whether it makes the import.
 
     A generator that the user's code seeds before or during the import is left alone, as in a process pool.
     """
@@ -146,7 +147,8 @@ class ImportDraws:
 
     @contextmanager
     def set_apart(self) -> Iterator[None]:
-        if self._states is not None or len(sys._current_frames()) > 1:  # Another thread would repeat its numbers.
+        # Restoring a generator would make any other thread draw its recent numbers again.
+        if self._states is not None or len(sys._current_frames()) > 1:
             yield
             return
         self._states = states = dict[str, Any]()
@@ -261,7 +263,8 @@ def _notice_calls(module: ModuleType, function: str) -> None:
     def noticing(*args: Any, **kwargs: Any) -> Any:
         result = called(*args, **kwargs)
         if generator is None or args[0] is generator:
-            users_seeds.of_task |= set() if function == _GETTERS[name] else {name}
+            if function != _GETTERS[name]:
+                users_seeds.of_task |= {name}
             if users_seeds.is_watching:
                 users_seeds.note_call(name, function, (*args[generator is not None :], *kwargs.values()), result)
         return result

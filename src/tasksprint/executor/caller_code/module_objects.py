@@ -77,7 +77,7 @@ class ModuleObjects:
     def __init__(self, initialized: Container[Place | None], *, has_script: bool) -> None:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied.
 
-        The state of what is `initialized` in each worker is not sent, because its setup may refuse to run twice.
+        `initialized` has the proxies that the initializer sets up. They get no state, since a second setup may fail.
         """
         self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
@@ -123,11 +123,13 @@ class ModuleObjects:
         def visit(part: Any) -> int | None:
             if issubclass(type(part), NAMED):
                 return 0
-            found.extend([part] if id(part) in wanted and layout.has_identity(type(part)) else ())
+            if id(part) in wanted and layout.has_identity(type(part)):
+                found.append(part)
             return None
 
-        for each in found if trial_copies.digest(self.nodes[leaf].value, visit) else ():
-            self._number(each, leaf, "")
+        if trial_copies.digest(self.nodes[leaf].value, visit):  # A leaf that cannot be pickled is not sent at all.
+            for each in found:
+                self._number(each, leaf, "")
 
     def forget(self, number: int) -> None:
         node = self.nodes.pop(number)

@@ -43,7 +43,7 @@ class ModuleSnapshots:
         self._owner = owner
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
-        self._initialized: set[Place | None] = set()  # The proxies that those set up with a method that can refuse.
+        self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
         self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
         self._reset(1)
 

@@ -22,7 +22,8 @@ class ModuleUses:
     """What some code does with the attributes of modules and classes."""
 
     def __init__(self) -> None:
-        # The `id` of each object inside which it assigns something, or which is a wrapper that it calls for an effect.
+        # The `id` of each object inside which it assigns something, and of each lazy wrapper, such as Django's
+        # `default_storage`, whose method it calls for an effect.
         self.written_into: set[int] = set()
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".

@@ -71,7 +71,7 @@ class ModuleState:
         self._is_initializing = False
         self._compared: set[int] = set()  # The roots whose comparison has ended. It may import other modules.
         self._buildable: set[int] = set()
-        self._proxies: set[int] = set()  # Those of libraries. A change behind one makes its cache stale.
+        self._proxies: set[int] = set()  # Libraries' proxies, whose cached values a change can make stale.
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
         self._depth = 0

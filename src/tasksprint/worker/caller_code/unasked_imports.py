@@ -77,8 +77,8 @@ class _ObservedFiles:
                 is_read = "file" in given and "w" not in given.get("mode", "r")
                 if not is_read and given.get("flags", os.O_TRUNC) & os.O_TRUNC:
                     self._note(given[name], given.get("dir_fd", given.get(f"{name}_dir_fd")))
-        if isinstance(result := real(*arguments, **options), io.IOBase):
-            self._opened.update([result] if result.writable() else ())
+        if isinstance(result := real(*arguments, **options), io.IOBase) and result.writable():
+            self._opened.add(result)
         return result
 
     def _note(self, file: Any, folder: int | None) -> None:

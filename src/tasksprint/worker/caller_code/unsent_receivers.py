@@ -49,7 +49,7 @@ class MissingReceivers:
         self._own, self._compared, self._initialized = own, set[int](), set[int]()
 
     def end_initializer(self) -> None:
-        """Note the objects that the initializer has imported. It may have replaced their files, as by a queue."""
+        """Note the objects that the initializer has imported. It may have removed their files on purpose."""
         self._initialized = self._own.objects.keys() & self._own.records.hints.receivers.keys()
 
     def report(self) -> None:
