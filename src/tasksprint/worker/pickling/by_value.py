@@ -63,6 +63,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return reduce_method(value)
         if kind is types.BuiltinFunctionType and value.__self__ is builtins:
             return reduce_builtin(value)
+        if issubclass(kind, types.ModuleType):
+            return reduce_module(value)
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
         if is_pipe(kind):  # Its pickle would have only the number of its descriptor.
@@ -133,6 +135,13 @@ def reduce_generator(value: Any) -> Any:
         if find(module) is value:
             return find, (module,)
     return NotImplemented
+
+
+def reduce_module(value: types.ModuleType) -> Any:
+    """Reduce a module that has a class of its own, as mpmath has, to its name. cloudpickle knows only plain modules."""
+    kind, name = type(value), vars(value).get("__name__", "")
+    has_pickle = kind is types.ModuleType or kind.__reduce__ is not object.__reduce__
+    return NotImplemented if has_pickle or sys.modules.get(name) is not value else (internals.subimport, (name,))
 
 
 def is_pipe(kind: type) -> bool:
