@@ -11,7 +11,9 @@ import sys
 import warnings
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import ExitStack, chdir, contextmanager, suppress
+from functools import reduce
 from importlib import import_module
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from tasksprint.limits import MIB
@@ -50,6 +52,21 @@ def _of_mpmath(mpmath: Any) -> dict[tuple[str, str], Any]:
     return {(context, name): getattr(getattr(mpmath, context), name) for context, name in names}
 
 
+def _of_gmpy2(gmpy2: Any) -> dict[str, Any]:
+    """A context cannot be pickled. Each of its flags, which computations raise, has a trap of the same name."""
+    members = vars(type(context := gmpy2.get_context()))
+    names = (name for name, each in members.items() if hasattr(each, "__set__") and f"trap_{name}" not in members)
+    return {name: getattr(context, name) for name in names}
+
+
+def _of_matplotlib(matplotlib: Any) -> dict[str, Any]:
+    found = dict(dict.items(matplotlib.rcParams))
+    # Only these backends work without a display or a notebook. See "Backends" in matplotlib's manual.
+    is_static = str(found["backend"]).lower() in ("agg", "cairo", "pdf", "pgf", "ps", "svg", "template")
+    shared = {name: each for name, each in found.items() if not name.startswith(("backend", "inter"))}
+    return shared | {"backend": found["backend"]} if is_static else shared
+
+
 def _decimal_context(decimal: Any) -> Any:
     context = decimal.getcontext().copy()
     context.clear_flags()
@@ -71,16 +88,12 @@ def _of_locale(locale: Any) -> dict[int, str]:
 _BY_MODULE = {
     "csv": _Settings(_dialects, lambda it, name, value: it.register_dialect(name, **value)),
     "locale": _Settings(_of_locale, lambda it, kind, value: it.setlocale(kind, value)),
-    "gmpy2": _Settings(lambda it: {"set_context": it.get_context()}, _call),
+    "gmpy2": _Settings(_of_gmpy2, lambda it, name, value: setattr(it.get_context(), name, value)),
     "jax": _Settings(
         lambda it: {name: it.config.values[name] for name in ("jax_enable_x64", "jax_default_matmul_precision")},
         lambda it, name, value: it.config.update(name, value),
     ),
-    # The backend depends on the display of the machine.
-    "matplotlib": _Settings(
-        lambda it: {name: each for name, each in dict.items(it.rcParams) if not name.startswith(("backend", "inter"))},
-        lambda it, name, value: it.rcParams.update({name: value}),
-    ),
+    "matplotlib": _Settings(_of_matplotlib, lambda it, name, value: it.rcParams.update({name: value})),
     "mpmath": _Settings(_of_mpmath, lambda it, key, value: setattr(getattr(it, key[0]), key[1], value)),
     "numpy": _Settings(
         lambda it: {name: each for name, each in it.get_printoptions().items() if name != "override_repr"},
@@ -119,16 +132,32 @@ MODULES = LIBRARIES | {module for module, *_ in _SETTERS}
 ProcessSetting = tuple[str, str, tuple[Any, ...], dict[str, Any]]
 
 
-def read_library(name: str) -> dict[Any, Any]:
-    """Return the settings of a library that wait for its import, or {} if it is not imported."""
+def read_library(name: str, paths: Iterable[Any] = ()) -> dict[Any, Any]:
+    """Return the settings of a library that wait for its import, or {} if it is not imported.
+
+    Those of a module outside `LIBRARIES` are the attributes at the `paths`, such as "conf.timeout".
+    """
+    found = {}
     with suppress(Exception):  # Its import may still be in progress, or it may be another version.
-        return _BY_MODULE[name].read(sys.modules[name])
-    return {}
+        found = _BY_MODULE[name].read(sys.modules[name])
+    for path in () if name in LIBRARIES else paths:
+        with suppress(Exception):
+            found[path] = attrgetter(path)(sys.modules[name])
+    return found
+
+
+def _assign(module: Any, path: str, value: Any) -> None:
+    *names, last = path.split(".")
+    setattr(reduce(getattr, names, module), last, value)
 
 
 def read(name: str) -> dict[Any, Any]:
     """Return all settings of a module. The key `(setter, None)` has the arguments and keyword arguments of a setter."""
-    return read_library(name) | {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
+    return read_library(name) | _arguments_of_setters(name)
+
+
+def _arguments_of_setters(name: str) -> dict[Any, Any]:
+    return {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
 
 
 def changed() -> dict[str, ProcessSetting]:
@@ -156,14 +185,15 @@ def _setter_calls(names: Container[str], *, skips_defaults: bool = False) -> Ite
 
 def write(name: str, settings: dict[Any, Any]) -> list[str]:
     """Change the settings of an imported module that differ from these. Return a description of each failure."""
-    present, failures = read(name), []
+    present, failures = read_library(name, settings) | _arguments_of_setters(name), []
+    assign = _BY_MODULE[name].write if name in LIBRARIES else _assign
     with warnings.catch_warnings(action="ignore"):
         for key, value in settings.items():
             try:
                 if type(key) is tuple and key[1] is None:
                     getattr(sys.modules[name], key[0])(*value[0], **value[1])
                 elif key not in present or repr(present[key]) != repr(value):
-                    _BY_MODULE[name].write(sys.modules[name], key, value)
+                    assign(sys.modules[name], key, value)
             except Exception as error:
                 if key in present:  # Otherwise the machine has another version of the library.
                     failures.append(f"the setting {key!r} of {name} cannot be {value!r} in the workers: {error}")

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from functools import lru_cache
-from types import FunctionType, MethodType, ModuleType
+from inspect import getattr_static
+from types import FunctionType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
+from tasksprint.worker.pickling.layout import has_identity, has_own_pickling, is_atom, is_open, is_proxy, library_name
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.trial_copies import digest
 from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
@@ -64,6 +66,32 @@ def _globals_set(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
         is_setter |= is_for_effect and each.path[0] in data
     module = namespace.get("__name__", "")
     return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]
+
+
+def intercepted(store: Effect, code: Code) -> tuple[str, str] | None:
+    """Return the module and the path of a plain value that is assigned through a library's code, such as a property.
+
+    That code may keep the value anywhere, so a worker repeats the assignment instead of copying fields.
+    """
+    if store.action != ASSIGNS or not store.path[1:] or not all(str(it).isidentifier() for it in store.path):
+        return None
+    value, route, kind = code.value_of(store.path[:1]), list[str](), object
+    with suppress(Exception):
+        for name in store.path[1:]:
+            if issubclass(kind := type(value), ModuleType):
+                route = [value.__name__]
+            elif owner := place_of(value):
+                route = [owner.module, owner.name]
+            if not route or not is_library(route[0]) or is_proxy(kind):  # Reading a proxy may set it up too early.
+                return None
+            route, value = [*route, name], getattr(value, name)
+        hook = type(getattr_static(kind, route[-1], None))
+        is_field = (is_open(kind) or kind is ModuleType) and type(kind.__setattr__) is not FunctionType
+        is_field &= hook is MemberDescriptorType or not hasattr(hook, "__set__")
+        is_plain = is_atom(value) or (library_name(type(value)) and not has_identity(type(value)))
+        if is_plain and not (is_field or issubclass(kind, type) or route[0] in LIBRARIES):
+            return route[0], ".".join(route[1:])
+    return None
 
 
 def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Place]:

@@ -30,6 +30,7 @@ class ModuleUses:
         self.passed: set[str] = set()  # The modules that it uses as values.
         self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
+        self.intercepted: dict[str, list[str]] = {}  # By module. See `library_stores.intercepted`.
 
     def add_changes_by(self, functions: Iterable[Code]) -> None:
         """Record the parts of libraries that functions may change. What they only read is not their concern."""
@@ -38,6 +39,8 @@ class ModuleUses:
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
+                if assigned := library_stores.intercepted(each, code):
+                    self.intercepted.setdefault(assigned[0], []).append(assigned[1])
         self.places |= found.places
 
     def add(self, effect: Effect, code: Code) -> None:

@@ -119,7 +119,8 @@ class ScriptCode:
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
             for each in (it for it in code.effects if it.action == ASSIGNS or it.path[-1] in _MOVING_METHODS):
-                if code.code in self.own_codes or effects.uses_arguments(code.code, each):
+                is_chosen = code.code in self.own_codes or effects.uses_arguments(code.code, each)
+                if is_chosen and not library_stores.intercepted(each, code):
                     found.update(_fields_assigned(code, each))
         return found
 

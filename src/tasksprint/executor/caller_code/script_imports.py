@@ -53,8 +53,9 @@ class ScriptImports:
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
         if self.sends_settings:
-            libraries = sorted(settings.LIBRARIES & sys.modules.keys() - self._settings.keys())
-            self._settings |= {name: _pickled_settings(name) for name in libraries}
+            paths = snapshots.script.uses.intercepted
+            libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())
+            self._settings |= {name: _pickled_settings(name, paths.get(name, ())) for name in libraries}
         self._seen = (script_version, snapshots.version)
         return has_new_code or before != (snapshots.version, self._repeated, len(self._settings))
 
@@ -111,9 +112,9 @@ def standalone_source(modules: set[str]) -> str:
     )
 
 
-def _pickled_settings(library: str) -> bytes:
+def _pickled_settings(library: str, paths: Sequence[str]) -> bytes:
     """Return a pickle of the settings that can be pickled, and warn about the others."""
-    values = settings.read_library(library)
+    values = settings.read_library(library, paths)
     if data := small_pickle(values, settings.PICKLE_BYTES):
         return data
     for key in [key for key, each in values.items() if not small_pickle(each, settings.PICKLE_BYTES)]:

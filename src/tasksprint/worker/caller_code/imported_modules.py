@@ -237,7 +237,7 @@ class ImportedModules:
 
         With `rewinds`, the imports do not see the script's changes, except for those to the `kept` libraries.
         """
-        before = {name: settings.read_library(name) for name in self._settings}
+        before = {name: settings.read_library(name, keys) for name, keys in self._settings.items()}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
         chosen = self._of_initializer.union(self._records.hints.settings) if rewinds else set()
         of_process = {key: each for key, each in settings.changed().items() if key in chosen} if chosen else {}
@@ -255,7 +255,8 @@ class ImportedModules:
             is_replaced = self._enters_cycle(name)
             with nullcontext() if is_replaced else self._as_in_script(name):
                 yield is_replaced
-        if name in self.imports.settings and name not in self._settings:
+        # Other settings wait for `catch_up`, because the rest of their package may not be imported yet.
+        if name in settings.LIBRARIES and name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
         # The comparison waits for the user's other imports, which may still fill this module's registries.
         if is_outermost:
