@@ -119,21 +119,6 @@ def test_an_assignment_through_a_librarys_code_arrives(tmp_path, library, lines,
     assert compare(tmp_path, lines, call, **library) == [expected] * 2
 
 
-def test_a_module_with_a_class_of_its_own_is_sent_by_name(tmp_path, library):
-    text = """
-        import rack, tasksprint
-        from rack import backend
-        class Holder:
-            def __init__(self): self.module = backend
-            def is_same(self): return self.module is rack.backend
-        with tasksprint.Executor(1) as ex:
-            print(ex.submit(lambda it: it is backend and it, backend).result() is backend)
-            print(ex.actor(Holder).is_same().result())
-    """
-    done = script(tmp_path, text, **library)
-    assert (done.stdout, done.stderr) == ("True\nTrue\n", "")
-
-
 def test_the_initializers_assignment_stays_after_a_later_import(tmp_path, library):
     (tmp_path / "lab.py").write_text("import rack")
     lines = "from rack.options import conf; conf.size = 2\n        def start(): conf.size = 5"

@@ -10,7 +10,7 @@ from inspect import getattr_static
 from types import FunctionType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.pickling.library_objects import Place, alias_of, name_of, place_of
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
@@ -75,7 +75,7 @@ def intercepted(store: Effect, code: Code) -> tuple[str, str] | None:
     """
     if store.action != ASSIGNS or not store.path[1:] or not all(str(it).isidentifier() for it in store.path):
         return None
-    value, route, kind = code.value_of(store.path[:1]), list[str](), object
+    value, route = code.value_of(store.path[:1]), list[str]()
     with suppress(Exception):
         for name in store.path[1:]:
             if issubclass(kind := type(value), ModuleType):
@@ -175,8 +175,8 @@ def _attributes(effect: Effect, start: Any) -> Iterator[Place]:
         return
     if issubclass(type(start), type):
         for kind in (start, owner_of(start, name)):  # The call may give a subclass its own copy.
-            if is_library(kind.__module__) and by_value.is_importable(kind):
-                yield Place(kind.__module__, kind.__qualname__, name, True)
+            if is_library(kind.__module__) and (by_value.is_importable(kind) or alias_of(kind)):
+                yield Place(*name_of(kind), name, True)
     elif not is_inside and is_library(start.__name__):
         yield Place(start.__name__, "", name, True)
 

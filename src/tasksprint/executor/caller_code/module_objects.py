@@ -19,8 +19,8 @@ from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, Un
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
+from tasksprint.executor.pickling.library_objects import Place, alias_of, place_of
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.script_classes import name_in
@@ -154,11 +154,13 @@ class ModuleObjects:
 
         Without `has_state`, an instance of the library's own class gets a mere reference, and the worker's object stays
         as it is. Plain data, such as a dict or Faker's random generator, is changed through the objects that hold it.
+        A class always gets a reference, and so does a compiled function that the script only calls.
         """
-        if type(value) is FunctionType or (place := place_of(value)) is None:
+        if type(value) is FunctionType or (place := (alias := alias_of(value)) or place_of(value)) is None:
             return None
         is_plain = str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]
-        if (has_state or is_plain) and place not in self._initialized:
+        is_function = callable(value) and hasattr(type(value), "__get__") and place not in self.script.uses.places
+        if (has_state or is_plain) and not (is_function or alias or place in self._initialized):
             root = self.root_at(place._replace(is_internal=not has_state))
             return None if root is None else self._number(value, root, place.name)
         if (key := (id(value), _REFERENCE)) not in self.numbers:
@@ -180,7 +182,7 @@ class ModuleObjects:
         key = (id(value), -1 if issubclass(kind, Enum) and holder.value is kind else holder.root)
         if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
             return known
-        if holder.place is None and (layout.has_identity(kind) or layout.is_proxy(kind)):
+        if holder.place is None and (layout.has_identity(kind) or layout.is_proxy(kind) or alias_of(value)):
             # The script may change what an attribute that it names leads to.
             has_state = not holder.hides_parts or step in self.script.mentioned
             if (number := self.number_in_library(value, has_state=has_state)) is not None:

@@ -14,8 +14,8 @@ from types import FunctionType
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, script_names, watches
-from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
+from tasksprint.executor.pickling.library_objects import Place, place_of
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker import settings

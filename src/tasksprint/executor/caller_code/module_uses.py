@@ -8,7 +8,7 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
-from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.pickling.library_objects import Place, name_of, place_of
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
@@ -55,7 +55,9 @@ class ModuleUses:
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Follow the path of an effect, whose variable has this value."""
-        if _may_change(effect, value) and type(value) is not FunctionType and (owner := place_of(value)):
+        is_only_called = hasattr(type(value), "__get__") and effect.path[1:2] in ((), (effects.RESULT,))
+        is_function = is_only_called or type(value) is FunctionType
+        if _may_change(effect, value) and not is_function and (owner := place_of(value)):
             self.places[owner] = None
         place = Place("", "", "")
         for position, name in enumerate(effect.path[1:], 2):
@@ -69,7 +71,7 @@ class ModuleUses:
                 return
             if not is_module and position < len(effect.path):
                 value = library_stores.owner_of(value, name)
-            module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
+            module, holder = (own_dict(value)["__name__"], "") if is_module else name_of(value)
             place = Place(module, holder, name)
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
             self.qualified.add(f"{place.module}.{name}")

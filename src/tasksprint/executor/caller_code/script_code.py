@@ -20,8 +20,8 @@ from typing import Any
 
 from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores, seeded_imports
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of, imported_code, read_source
-from tasksprint.executor.caller_code.library_objects import Place
 from tasksprint.executor.caller_code.module_uses import ModuleUses
+from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
@@ -95,6 +95,16 @@ class ScriptCode:
             found = (it.path[-1] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
             self._is_assigned[name] = name in self.written or name in found
         return self._is_assigned[name]
+
+    def origin_of(self, variable: str, value: Any) -> tuple[ModuleType, str] | None:
+        """Return the module and the name from which the code has imported a global that it has not changed since."""
+        changes = (it for code in self._running() for it in code.effects if it.action in (ASSIGNS, effects.DROPS))
+        for full_name, each in self.imports:
+            module, _, name = (f"{full_name}.{variable}" if each == "*" else full_name).rpartition(".")
+            if each in (variable, "*") and global_at(module, name) is value:
+                is_changed = any(it.path[0] == variable and it.path[1:] for it in changes)
+                return None if is_changed else (sys.modules[module], name)
+        return None
 
     def data_of(self, kind: type) -> list[str]:
         """Return the attributes of a class, except those that Python or a library has stored under a reserved name."""

@@ -28,7 +28,7 @@ from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.script_code import ScriptCode
-from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
+from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
@@ -271,9 +271,12 @@ class ScriptGlobals:
             seal = seals.seal(name, value, known.checks if known else 0)
             found = checked[name] = self._current(self._subject(name, value), known, checked, is_optional=is_optional)
         except pickle.PicklingError as error:  # No part of it can be pickled.
-            made = _placeholder(str(error))
+            references = self._snapshots.link(name, {id(value): value}, value)  # A worker's module may have it.
+            made = self._subject(name, value).linked(references, {}) if references else self._by_name(name, value)
+            made = made or _placeholder(str(error))
             is_same = known is not None and (known.identity, known.digest) == (id(value), made.digest())
             found = checked[name] = known if known and is_same else self._new(value, made, is_partial=True)
+            found.generation = self._snapshots.generation if references else 0
         finally:
             self._in_progress.discard(name)
         found.identity, found.seal, found.checks = id(value), seal, found.checks + 1
@@ -335,9 +338,17 @@ class ScriptGlobals:
             self._link(subject, found, checked)
         found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
+        is_failing = found.is_partial or found.is_doubtful or found.loss is not None
+        if is_failing and not (found.generation or found.class_ref) and (by_name := self._by_name(name, value)):
+            found = _Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
         found.pickled = travelling(found.pickled, self._owner)
         return found
+
+    def _by_name(self, name: str, value: Any) -> Pickled | None:
+        """Return a pickle that repeats the script's `from module import name`, for a global that cannot be copied."""
+        origin = self._snapshots.script.origin_of(name, value)
+        return origin and pickled(by_value.Call(getattr, *origin), self._owner, lambda: name)
 
     def _still_borrows(self, known: _Global, checked: Checked) -> bool:
         """Return whether the lenders of a global that is unchanged are unchanged too."""

@@ -24,6 +24,7 @@ from cloudpickle import cloudpickle as internals
 
 from tasksprint.executor.pickling import memmaps
 from tasksprint.executor.pickling.kept_value import KeptValue
+from tasksprint.executor.pickling.library_objects import alias_of
 from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
@@ -162,6 +163,8 @@ class Pickler(by_value.Pickler):
             return self._future(value)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
+        if kind.__module__ == "sys" and vars(sys).get(kind.__name__) is value:  # `float_info` hides its own class.
+            return getattr, (sys, kind.__name__)
         if by_value.is_pipe(kind) and (lent := self._lent(value)) is not NotImplemented:
             return lent
         if issubclass(kind, by_value.NAMED):
@@ -183,10 +186,13 @@ class Pickler(by_value.Pickler):
 
     def reduce_class(self, value: type) -> Any:
         reduced = super().reduce_class(value)
-        if reduced is not NotImplemented and len(reduced) > 2:
-            # The class is pickled by value, and a node may hold an earlier copy of it. Make the node update that copy.
-            return *reduced[:-1], by_value.fill_class
-        return reduced
+        if reduced is NotImplemented or len(reduced) == 2:
+            return reduced
+        if alias := alias_of(value):  # A result has a copy of the class, and the identifier leads back to this one.
+            found = by_value.Call(getattr, sys.modules[alias.module], alias.name)
+            return internals._lookup_class_or_track, (internals._get_or_create_tracker_id(value), found)
+        # The class is pickled by value, and a node may hold an earlier copy of it. Make the node update that copy.
+        return *reduced[:-1], by_value.fill_class
 
     def reduce_function(self, value: FunctionType) -> Any:
         reduced = super().reduce_function(value)

@@ -159,7 +159,7 @@ class _StatePickler(ResultPickler):
         if issubclass(kind, self._block) and hasattr(value, "refs") and value.refs.has_reference():
             # pandas would copy this memory before a write. A loaded frame would not, so it must not share it.
             return value.copy(deep=True).__reduce_ex__(blobs.PROTOCOL)
-        if kind.__dictoffset__ and not issubclass(kind, NAMED) and has_default_pickling(kind):
+        if kind.__dictoffset__ and not issubclass(kind, (*NAMED, ModuleType)) and has_default_pickling(kind):
             self._note_indexes(value)
             if self._shares_its_dict(value):
                 return _reduce_with_same_dict(value)

@@ -7,7 +7,8 @@ import sys
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling.layout import global_at, once_per_class, own_dict
+from tasksprint.worker.pickling.by_value import is_importable
+from tasksprint.worker.pickling.layout import global_at, is_native, once_per_class, own_dict
 from tasksprint.worker.pickling.module_locations import NOT_LIBRARIES, is_library
 
 # The module of each global, by `id`. The index is built on demand, and each entry is verified on use.
@@ -36,13 +37,31 @@ def place_of(value: Any) -> Place | None:
         return None
     if len(sys.modules) != len(_indexed):
         _extend()
-    module = _modules.get(id(value), "")
+    return _public_place(_modules.get(id(value), ""), value)
+
+
+def _public_place(module: str, value: Any) -> Place | None:
     found = own_dict(sys.modules[module]).copy().items() if is_library(module) else []
     name = next((key for key, each in found if each is value and not key.startswith("_")), "")
     # The path of a private module may be different in another version of the library.
     while global_at(module.rpartition(".")[0], name) is value:
         module = module.rpartition(".")[0]
     return Place(module, "", name) if name else None
+
+
+def alias_of(kind: Any) -> Place | None:
+    """Return the global of a library that has one of its classes whose own name leads nowhere, such as `mpmath.mpf`."""
+    if not issubclass(type(kind), type) or is_importable(kind):
+        return None
+    is_compiled = is_native(kind)  # Its module need not exist, as for `cv2.SimpleBlobDetector.Params`.
+    if not (is_compiled or is_library(str(kind.__module__))):
+        return None
+    return _public_place(str(kind.__module__), kind) or place_of(kind)
+
+
+def name_of(kind: type) -> tuple[str, str]:
+    """Return the module and the qualified name under which a worker finds a class."""
+    return (alias.module, alias.name) if (alias := alias_of(kind)) else (kind.__module__, kind.__qualname__)
 
 
 @once_per_class
