@@ -35,13 +35,16 @@ LIBRARY = """
         def __call__(self): return 1
         def __reduce__(self): return Jitted, (self.key,)
     total = Jitted(threading.get_native_id())
+    class Lazy:  # As for Django's `admin.site` before the setup.
+        __class__ = __reduce__ = property(lambda self: 1 / 0)
+    site = Lazy()
 """
 
 
 def run(folder, text):
     (library := folder / "site-packages").mkdir()
     (library / "rack.py").write_text(textwrap.dedent(LIBRARY))
-    (folder / "lab.py").write_text("from rack import *\ndef is_real(it): return type(it) is Real")
+    (folder / "lab.py").write_text("from rack import *\ndef is_real(it=0): return it and site and type(it) is Real")
     done = script(folder, text, PYTHONPATH=str(library))
     assert done.stderr == ""
     return done.stdout
@@ -87,6 +90,7 @@ def test_an_argument_and_a_result_have_the_librarys_own_module_and_class(tmp_pat
             def is_same(self): return self.module is rack
         with tasksprint.Executor(1) as ex:
             print(ex.submit(lambda it: it is rack and it, rack).result() is rack, ex.actor(Holder).is_same().result())
+            assert ex.submit(__import__("lab").is_real).result() == 0
             print(type(ex.submit(lambda it: type(it) is rack.Real and it, rack.third()).result()) is rack.Real)
     """
     assert run(tmp_path, text) == "True True\nTrue\n"

@@ -358,7 +358,7 @@ def unchanging(function: Any, *, shares_globals: bool = False) -> tuple[Any, ...
     names = () if shares_globals else bytecode.globals_used(function)
     used = tuple(map(function.__globals__.get, names))
     values = (*used, *(function.__defaults__ or ()))
-    if not values or all(type(value) in blobs.SIMPLE or isinstance(value, ModuleType) for value in values):
+    if not values or all(kind in blobs.SIMPLE or issubclass(kind, ModuleType) for kind in map(type, values)):
         return (function.__code__, function.__defaults__, *used)
     return None
 
