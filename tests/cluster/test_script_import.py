@@ -557,20 +557,50 @@ def test_an_update_of_chained_dictionaries_in_an_imported_object_arrives(tmp_pat
     assert (done.stdout, done.stderr) == ("1 2\n", "")
 
 
-@pytest.mark.warns
-def test_saving_an_actor_does_not_count_as_a_use_of_a_placeholder(tmp_path):
+def test_an_actor_imports_the_script_on_first_use_and_can_still_be_saved(tmp_path):
     text = """
         import sqlite3, tasksprint
         LINK = sqlite3.connect(":memory:")
         class Reader:
-            def get(self): return LINK.execute("select 1").fetchone()
+            def is_imported(self): return "IS_IMPORTED" in __import__("os").environ
+            def get(self): self.row = LINK.execute("select 1").fetchone(); return self.row
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
                 reader = ex.actor(Reader)
-                print([reader.get().result() for _ in range(3)])
+                print(reader.is_imported().result(), [reader.get().result() for _ in range(3)])
+                print(reader.is_imported().result())
+        else:
+            __import__("os").environ["IS_IMPORTED"] = ""
     """
     done = script(tmp_path, text)
-    assert done.stdout == "[(1,), (1,), (1,)]\n" and "a call has caught" not in done.stderr
+    assert (done.stdout, done.stderr) == ("False [(1,), (1,), (1,)]\nTrue\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("line", ["from lab import LINK", "LINK = sqlite3.connect(':memory:')"])
+def test_an_actor_that_fills_a_global_database_in_memory_is_not_saved_without_it(tmp_path, line):
+    (tmp_path / "lab.py").write_text("import sqlite3\nLINK = sqlite3.connect(':memory:')")
+    text = f"""
+        import sqlite3, tasksprint
+        {line}
+        class Writer:
+            def add(self): self.size = len(LINK.execute("create table rows(a)").fetchall())
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex: ex.actor(Writer).add().result()
+    """
+    assert "cannot be saved: it has changed the global" in script(tmp_path, text).stderr
+
+
+def test_a_placeholder_that_an_actor_does_not_use_causes_no_warning(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        LINK = sqlite3.connect(":memory:")
+        class Reader:
+            def get(self, is_used): return is_used and LINK
+        with tasksprint.Executor(1) as ex: print(ex.actor(Reader).get(False).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("False\n", "")
 
 
 def test_classes_that_python_has_generated_survive_the_import(tmp_path, place):

@@ -21,6 +21,7 @@ from typing import Any
 from xxhash import xxh3_64
 
 from tasksprint.worker.pickling import by_value, copy_check, transient
+from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 50  # Values that are nested more deeply are compared by type only.
 _BY_REPR = frozenset([float, complex, bool, str, type(None)])
@@ -134,11 +135,15 @@ class ExactTraversal(_Traversal):
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         kind: type = type(value)
+        if kind is Unsendable:  # Asking it for its class would count as a use, and might import the script.
+            return []
         if isinstance(value, threading.local):
             return [self.digest(_state_in(value), depth)]
         if kind is ContextVar:
             return [self.digest(value.get(None), depth)]
-        if transient.is_handle(kind) or by_value.reduce_generator(value) is not NotImplemented:
+        if transient.is_handle(kind):
+            return [repr(version).encode()] if (version := transient.version_in_memory(value)) else []
+        if by_value.reduce_generator(value) is not NotImplemented:
             return []
         if kind is dict and _FLAT.issuperset(map(type, value)) and _FLAT.issuperset(map(type, value.values())):
             return [marshal.dumps(value, _MARSHAL_VERSION)]

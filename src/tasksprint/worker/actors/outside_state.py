@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from enum import Enum
 from importlib import import_module
 from itertools import islice
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
@@ -113,6 +114,7 @@ class OutsideState:
             self._known = self._scan()
             self.accept_threads()
             self.settings.begin()
+            script.replacing_placeholders = lambda: self.accepting() if _is_in_main_thread("") else nullcontext()
             self._hook.install()
 
     @contextmanager
@@ -178,7 +180,8 @@ class OutsideState:
                 if name[:2] == name[-2:] == "__":
                     special[Place(owner, name)] = value
                     continue
-                if transient.is_handle(kind) and not issubclass(kind, threading.local):
+                is_stateless = transient.is_handle(kind) and not issubclass(kind, threading.local)
+                if is_stateless and not transient.version_in_memory(value):
                     continue
                 found[Place(owner, name)] = content_of(value, traversal)
                 is_own_class = issubclass(kind, type) and value.__module__ == module and not issubclass(value, Enum)

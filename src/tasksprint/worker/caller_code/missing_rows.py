@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any
 
 from tasksprint.worker.caller_code.field_users import FieldUsers
@@ -23,12 +22,12 @@ class MissingRows:
     def note_import(self, name: str) -> None:
         for number, module, link in self._waiting():
             if module == name:
-                self._first_versions.setdefault(number, _version(link))
+                self._first_versions.setdefault(number, transient.version_in_memory(link))
 
     def report(self) -> None:
         records = self._users.records
         for number, module, link in self._waiting():
-            version = _version(link)
+            version = transient.version_in_memory(link)
             if version and not (module in self.with_setups and version == self._first_versions.get(number)):
                 self._compared.add(number)
                 if transient.rows_in_memory(link) < records.hints.rows[number]:
@@ -40,10 +39,3 @@ class MissingRows:
         for number in self._users.records.hints.rows.keys() - self._compared:
             module, *steps = self._users.route_of(number)
             yield number, module, layout.follow(sys.modules.get(str(module)), steps)
-
-
-def _version(link: Any) -> object:
-    with suppress(Exception):  # It may be closed, or belong to another thread.
-        if transient.database_files(link)[:1] == [""]:
-            return link.total_changes, link.execute("PRAGMA schema_version").fetchone()
-    return None

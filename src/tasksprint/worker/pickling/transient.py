@@ -106,6 +106,14 @@ def rows_in_memory(handle: Any) -> int:
     return len(state) if type(state) is list else 0
 
 
+def version_in_memory(handle: Any) -> object:
+    """Return a value that changes with the contents of a SQLite database in memory, or None for anything else."""
+    with suppress(Exception):  # It may be closed, or belong to another thread.
+        if database_files(handle)[:1] == [""]:
+            return handle.total_changes, handle.execute("PRAGMA schema_version").fetchone()
+    return None
+
+
 def file_of(handle: Any) -> str:
     """Return the path of an open file or of a SQLite connection's or cursor's database, ":memory:", or ""."""
     with suppress(Exception):
