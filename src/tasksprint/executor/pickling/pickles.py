@@ -188,9 +188,8 @@ class Pickler(by_value.Pickler):
         reduced = super().reduce_class(value)
         if reduced is NotImplemented or len(reduced) == 2:
             return reduced
-        if alias := alias_of(value):  # A result has a copy of the class, and the identifier leads back to this one.
-            found = by_value.Call(getattr, sys.modules[alias.module], alias.name)
-            return internals._lookup_class_or_track, (internals._get_or_create_tracker_id(value), found)
+        if alias := alias_of(value):
+            return by_value.reduce_alias(value, alias.module, alias.name)
         # The class is pickled by value, and a node may hold an earlier copy of it. Make the node update that copy.
         return *reduced[:-1], by_value.fill_class
 

@@ -349,6 +349,12 @@ def tracked_class(identifier: str, make: Callable[..., type], arguments: tuple[A
     return known
 
 
+def reduce_alias(kind: type, module: str, name: str) -> Any:
+    """Reduce a class to a global that has it. A result has a copy, whose identifier leads back to this class."""
+    found = Call(getattr, sys.modules[module], name)
+    return internals._lookup_class_or_track, (internals._get_or_create_tracker_id(kind), found)
+
+
 def reduce_c_type(value: Any) -> Any:
     """Return the call with which ctypes has made a class, such as `c_int * 3`, or None. ctypes caches these classes."""
     reduced: Any = None
