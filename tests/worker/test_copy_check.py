@@ -265,6 +265,13 @@ def test_scikit_learn():
     assert_faithful(**{type(model).__name__: model for model in models})
 
 
+@pytest.mark.integration
+def test_the_address_in_a_geometry_of_shapely_is_not_state():
+    shapely = pytest.importorskip("shapely")
+    assert lost(shapely.STRtree([shapely.box(0, 0, 1, 1)])) == []
+    assert not is_interchangeable(shapely.Point(0, 0), shapely.Point(0, 1), budget=100)
+
+
 @pytest.mark.slow
 def test_torch():
     torch = pytest.importorskip("torch")

@@ -170,6 +170,11 @@ def is_blank(value: Any) -> bool:
     return value is MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
 
 
+def _is_pointer(value: Any) -> bool:
+    """Return whether a compiled object's member may be an address, as in shapely. A lost number is usually small."""
+    return type(value) is int and 1 << 20 < value < 1 << 48 and not value % 8
+
+
 def _is_from(kind: type, module: str, name: str) -> bool:
     return issubclass(kind, getattr(sys.modules.get(module), name, ()))
 
@@ -273,7 +278,10 @@ class _Walk:
         if layout.slots and kind not in (FunctionType, MethodType, FrameType) and not _is_from(kind, "numpy", "dtype"):
             descriptors = _layout(cast(type, type(new))).slots
             for name, descriptor in layout.slots.items():
-                self._attribute(kind, _read(descriptor, old), _read(descriptors.get(name), new), name)
+                one, other = _read(descriptor, old), _read(descriptors.get(name), new)
+                are_addresses = _is_pointer(one) and _is_pointer(other) and is_native(descriptor.__objclass__)
+                if self._is_exact or not are_addresses:  # The objects behind two addresses are not known to be equal.
+                    self._attribute(kind, one, other, name)
 
     def _other_type(self, old: Any, new: Any) -> None:
         """Compare two classes, or an object with a copy that is missing or of another type."""
