@@ -1010,6 +1010,24 @@ def test_what_an_initializer_sets_on_an_imported_object_stays(tmp_path):
     assert (done.stdout, done.stderr) == ("{'one': 1}\n", "")
 
 
+def test_a_decorated_function_whose_pickle_looks_it_up_in_a_library_comes_from_the_import(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "queues.py").write_text(
+        "TASKS = {}\ndef find(name): return TASKS[name]\nclass task:  # As in Celery.\n"
+        " def __init__(self, run): self.run, TASKS[run.__name__] = run, self\n"
+        " def __reduce__(self): return find, (self.run.__name__,)"
+    )
+    text = """
+        import queues, tasksprint
+        @queues.task
+        def double(number): return 2 * number
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex: print(ex.submit(lambda: double.run(3)).result())
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(library))
+    assert (done.stdout, done.stderr) == ("6\n", "")
+
+
 def test_a_decorated_function_whose_pickle_looks_it_up_in_the_script_comes_from_the_import(tmp_path):
     pytest.importorskip("toolz")
     text = """

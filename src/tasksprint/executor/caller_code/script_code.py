@@ -65,6 +65,7 @@ class ScriptCode:
         self._is_assigned: dict[str, bool] = {}
         self._lazy: dict[Owner, set[Any]] = {}
         self.own_codes = _codes() if version else {}
+        self.defined = {code.co_qualname for code in self.own_codes}  # The functions and classes.
         for code, (namespace, has_run) in self.own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)

@@ -387,8 +387,11 @@ class ScriptGlobals:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
-        # So may a wrapper of the script's function, such as `toolz.curry`, whose pickle lacks that function.
-        is_wrapper = not is_named and str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
+        # So may a wrapper of the script's function, such as `toolz.curry` or a Celery task, if its pickle lacks that.
+        is_wrapper = not is_named and (
+            str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
+            or subject.name in self._snapshots.script.defined
+        )
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
