@@ -221,3 +221,42 @@ def test_an_initializer_and_an_import_may_use_an_executor_of_their_own(tmp_path)
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("3\n3\n", "")
+
+
+LATE = """
+class Result: ...
+RATE, MODEL, ROWS, CACHE, PRESETS = 1, None, [0], {}, [{"size": 1}, {"size": 2}]
+CURRENT = PRESETS[0]
+def load():
+    global MODEL
+    MODEL = Result(); ROWS.append(1); CACHE["a"] = 1
+"""
+
+
+@pytest.mark.parametrize(
+    ("folder", "in_initializer", "in_script", "call", "output"),
+    [
+        (".", "lab.RATE = 5", "", "lab.RATE", "5"),
+        (".", "lab.load()", "", "bool(lab.MODEL), lab.ROWS, lab.CACHE", "(True, [0, 1], {'a': 1})"),
+        (".", "lab.load()", "lab.RATE = 2", "bool(lab.MODEL), lab.RATE", "(True, 2)"),
+        (".", "lab.RATE = 5", "lab.CURRENT = lab.PRESETS[1]", "lab.RATE, lab.CURRENT['size']", "(5, 2)"),
+        ("site-packages", "lab.RATE = 5", "", "lab.RATE", "5"),
+        ("site-packages", "lab.CACHE['a'] = 1", "lab.RATE = 2", "lab.CACHE, lab.RATE", "({'a': 1}, 2)"),
+    ],
+)
+def test_a_setup_stays_if_the_script_imports_its_module_only_for_a_result(
+    tmp_path, folder, in_initializer, in_script, call, output
+):
+    (tmp_path / folder).mkdir(exist_ok=True)
+    (tmp_path / folder / "lab.py").write_text(LATE)
+    text = f"""
+        import tasksprint
+        def start(): import lab; {in_initializer}
+        def look(): import lab; return lab.Result(), ({call})
+        with tasksprint.Executor(1, initializer=start) as ex:
+            ex.submit(look).result()
+            import lab; {in_script}
+            print(ex.submit(look).result()[1])
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(tmp_path / folder))
+    assert (done.stdout, done.stderr) == (f"{output}\n", "")

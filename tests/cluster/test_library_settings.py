@@ -43,7 +43,9 @@ OPTIONS = """
     class Forwarding:  # As in `torch.backends.cuda.matmul`.
         def __getattr__(self, name): return read(name)
         def __setattr__(self, name, value): write(name, value)
+    THEMES = {}
     class Conf:
+        theme = property(lambda self: read("theme"), lambda self, name: write("theme", THEMES[name] and name))
         size, folder, inner = Item(), Item(), Forwarding()
     conf = Conf()
 """
@@ -78,6 +80,28 @@ def test_a_setting_in_the_table_arrives(tmp_path, name):
     assert in_call == in_script
 
 
+@pytest.mark.parametrize("name", ["gmpy2", "matplotlib", "mpmath", "numpy"])
+def test_the_initializers_setting_stays_if_the_script_imports_the_library_later(tmp_path, name):
+    pytest.importorskip(name)
+    line, call = KNOWN[name]
+    text = f"""
+        import tasksprint
+        def start(): import {name} as it; {line}
+        def look(): import {name} as it; return {call}
+        with tasksprint.Executor(1, initializer=start) as ex:
+            first = ex.submit(look).result()
+            print(look() != first == ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_the_color_codes_that_seaborn_redefines_arrive(tmp_path):
+    pytest.importorskip("matplotlib")
+    lines = "import matplotlib; matplotlib.colors.get_named_colors_mapping().update(b='#123456')"
+    assert compare(tmp_path, lines, "matplotlib.colors.to_hex('b')") == ["#123456"] * 2
+
+
 def test_a_backend_that_needs_a_display_or_a_notebook_stays_in_the_script(tmp_path):
     pytest.importorskip("matplotlib")
     lines = "import matplotlib; matplotlib.use('module://inline')"
@@ -107,6 +131,7 @@ def test_an_actor_keeps_its_precision_of_gmpy2(tmp_path):
         ("import rack.backend as backend; backend.is_fast = True", "backend.is_fast", "True"),
         ("import rack; rack.parameters.evaluate = False", "rack.parameters.evaluate", "False"),
         ("from rack.options import *; conf.folder = pathlib.Path('a')", "conf.folder.name", "a"),
+        ("from rack.options import *; THEMES['a'] = 1; conf.theme = 'a'", "conf.theme", "a"),
         ("import decimal; decimal.DefaultContext.prec = 5", "decimal.Context().prec", "5"),
         ("import lab; lab.configure()", "lab.size()", "4"),
         ("import lab, rack; rack.options.conf.size = 2", "lab.size()", "2"),
@@ -123,3 +148,17 @@ def test_the_initializers_assignment_stays_after_a_later_import(tmp_path, librar
     (tmp_path / "lab.py").write_text("import rack")
     lines = "from rack.options import conf; conf.size = 2\n        def start(): conf.size = 5"
     assert compare(tmp_path, lines, "__import__('lab') and conf.size", "start", **library) == ["5", "2"]
+
+
+def test_the_initializers_assignment_stays_if_the_script_imports_the_library_later(tmp_path, library):
+    text = """
+        import tasksprint
+        def start(): import rack; rack.options.conf.size = 5
+        def look(): import rack; return rack.options.conf.size
+        with tasksprint.Executor(1, initializer=start) as ex:
+            print(ex.submit(look).result())
+            import rack; rack.options.conf.size = 2
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text, **library)
+    assert (done.stdout, done.stderr) == ("5\n5\n", "")

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from tasksprint.limits import MIB
 
 PICKLE_BYTES = MIB  # The limit for one pickle of settings.
+_COLOR_CODES = tuple("bgrcmykw")  # matplotlib's shorthands, which seaborn's `set_theme` redefines.
 
 
 class _Settings(NamedTuple):
@@ -64,7 +65,12 @@ def _of_matplotlib(matplotlib: Any) -> dict[str, Any]:
     # Only these backends work without a display or a notebook. See "Backends" in matplotlib's manual.
     is_static = str(found["backend"]).lower() in ("agg", "cairo", "pdf", "pgf", "ps", "svg", "template")
     shared = {name: each for name, each in found.items() if not name.startswith(("backend", "inter"))}
+    shared |= {letter: matplotlib.colors.get_named_colors_mapping()[letter] for letter in _COLOR_CODES}
     return shared | {"backend": found["backend"]} if is_static else shared
+
+
+def _set_matplotlib(matplotlib: Any, name: str, value: Any) -> None:
+    (matplotlib.colors.get_named_colors_mapping() if name in _COLOR_CODES else matplotlib.rcParams)[name] = value
 
 
 def _decimal_context(decimal: Any) -> Any:
@@ -93,7 +99,7 @@ _BY_MODULE = {
         lambda it: {name: it.config.values[name] for name in ("jax_enable_x64", "jax_default_matmul_precision")},
         lambda it, name, value: it.config.update(name, value),
     ),
-    "matplotlib": _Settings(_of_matplotlib, lambda it, name, value: it.rcParams.update({name: value})),
+    "matplotlib": _Settings(_of_matplotlib, _set_matplotlib),
     "mpmath": _Settings(_of_mpmath, lambda it, key, value: setattr(getattr(it, key[0]), key[1], value)),
     "numpy": _Settings(
         lambda it: {name: each for name, each in it.get_printoptions().items() if name != "override_repr"},

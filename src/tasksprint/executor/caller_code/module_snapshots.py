@@ -40,7 +40,7 @@ class ModuleSnapshots:
     """The state of the user's modules that calls need, and of the parts of libraries that the script names."""
 
     def __init__(self, owner: Owner | None) -> None:
-        self._owner = owner
+        self._owner, self._early = owner, frozenset(sys.modules)
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
@@ -183,7 +183,7 @@ class ModuleSnapshots:
     def _cover(self, *, has_modules: bool) -> None:
         """Read the script. With `has_modules`, number the objects of all user modules and of the libraries' parts."""
         if (version := script_code.current_version()) != self.script.version:
-            self.script = script_code.ScriptCode(version)
+            self.script = script_code.ScriptCode(version, self._early)
         self._objects.script = self.script
         if has_modules and len(self._covered) != len(sys.modules):
             for name in list(sys.modules):

@@ -11,7 +11,7 @@ import ast
 import builtins
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Container, Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
 from itertools import islice, takewhile
@@ -47,8 +47,9 @@ _MOVING_METHODS = {each.__name__ for each in (list.clear, list.insert, list.pop,
 class ScriptCode:
     """What the script's code does. `version` is a value of `current_version`."""
 
-    def __init__(self, version: object = None) -> None:
-        self.version = version
+    def __init__(self, version: object = None, early: Container[str] = ()) -> None:
+        """`early` has the modules that the script had imported before any worker started."""
+        self.version, self._early = version, early
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
@@ -215,7 +216,17 @@ class ScriptCode:
                 paths.add(path if action in (ASSIGNS, effects.DROPS) else path[:1])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
-                self.uses.add(effect, code)
+                if not self._is_left_to_workers(code, path[0]):
+                    self.uses.add(effect, code)
+
+    def _is_left_to_workers(self, code: Code, variable: Any) -> bool:
+        """Return whether a variable has a library that workers may have set up before the script imported it.
+
+        The script imports it when it loads a result, for example, and its defaults must then not replace that setup.
+        """
+        first = code.definitions.get(variable) if not self.own_codes[code.code][1] else None
+        module = module_of(first.path[0]) if first and first.action == IMPORTS else ""
+        return is_library(module) and module not in self._early
 
 
 def _library_of(code: Code, path: effects.Path) -> str | None:

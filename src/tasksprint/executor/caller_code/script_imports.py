@@ -53,7 +53,8 @@ class ScriptImports:
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
         if self.sends_settings:
-            paths = snapshots.script.uses.intercepted
+            # Later assignments are left out, because a running worker cannot tell them from the initializer's.
+            paths = snapshots.script.uses.intercepted if self._seen[0] is None else {}
             libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())
             self._settings |= {name: _pickled_settings(name, paths.get(name, ())) for name in libraries}
         self._seen = (script_version, snapshots.version)

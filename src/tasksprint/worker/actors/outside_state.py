@@ -18,10 +18,10 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook
-from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
+from tasksprint.worker.changed_settings import ChangedSettings
 from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module

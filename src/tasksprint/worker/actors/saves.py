@@ -27,7 +27,8 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import users_seeds
-from tasksprint.worker.actors import actor_state, changed_globals, changed_settings, copies, forked, tensors
+from tasksprint.worker import changed_settings
+from tasksprint.worker.actors import actor_state, changed_globals, copies, forked, tensors
 from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default_pickling
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outline import CheckSchedule

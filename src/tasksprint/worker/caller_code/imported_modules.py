@@ -27,6 +27,7 @@ from tasksprint.worker.caller_code.own_values import Environment, OwnValues
 from tasksprint.worker.caller_code.subclass_lists import SubclassLists
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
+from tasksprint.worker.changed_settings import ChangedSettings
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
 
@@ -72,6 +73,7 @@ class ImportedModules:
         self._repeated: set[str] = set()
         self._just_imported = ""  # The module whose import has started the latest `catch_up`.
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
+        self._own_settings = ChangedSettings()
         self._user_imports = 0  # The number of user modules whose import is in progress.
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
 
@@ -82,8 +84,11 @@ class ImportedModules:
             snapshot, hints = pickle.load(stream), Hints()
             with suppress(EOFError):
                 hints = Hints(*pickle.load(stream))
+            known = set(self._records.roots)
             self._state.look_for(self._records.extend(snapshot, hints))
+            self._own_values.in_use |= (self._records.roots.keys() - known) & sys.modules.keys()
         if self._first_packages is None:
+            self._own_settings.begin()
             self._first_packages = imports.late.get(PACKAGES, ([], frozenset()))[1]
         self.imports, self._module_count = imports, 0
         self._hook.install()
@@ -151,10 +156,13 @@ class ImportedModules:
             while len(sys.modules) != self._module_count:
                 self._module_count = len(sys.modules)
                 self._repeat_imports()
-                for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
-                    self._apply_settings(name)
+                waiting = filter(is_ready, self.imports.settings.keys() - self._settings.keys())
+                failed = [name for name in waiting if self._apply_settings(name)]
                 for name in filter(is_ready, list(self._records.roots)):
                     self._state.compare(name)
+                for name in failed:  # A value may name something that has arrived just now, such as a template.
+                    for text in self._apply_settings(name):
+                        notices.warn(text)
                 self._state.run_setups()
         self._subclasses.prepare(self._records.hints.subclasses, self._code.modules)
         for name in filter(is_ready, self.imports.unrepeated):
@@ -222,14 +230,16 @@ class ImportedModules:
                 return error
         return None
 
-    def _apply_settings(self, name: str) -> None:
+    def _apply_settings(self, name: str) -> list[str]:
+        """Apply a library's settings, and describe each failure."""
         try:
-            self._settings[name] = pickle.loads(self.imports.settings[name])
-            failures = settings.write(name, self._settings[name])
+            values = self._settings[name] = pickle.loads(self.imports.settings[name])
         except Exception as error:
-            self._settings[name], failures = {}, [f"the settings of {name} cannot be unpickled in the workers: {error}"]
-        for text in failures:
-            notices.warn(text)
+            self._settings[name] = {}
+            return [f"the settings of {name} cannot be unpickled in the workers: {error}"]
+        # The script may have imported the library only after the initializer has configured it here.
+        own = self._own_settings.changes_of(name) if name in settings.LIBRARIES else {}
+        return settings.write(name, {key: each for key, each in values.items() if key not in own})
 
     @contextmanager
     def _keeping_state(self, *, rewinds: bool, kept: Sequence[str] = ()) -> Iterator[None]:
@@ -257,7 +267,8 @@ class ImportedModules:
                 yield is_replaced
         # Other settings wait for `catch_up`, because the rest of their package may not be imported yet.
         if name in settings.LIBRARIES and name in self.imports.settings and name not in self._settings:
-            self._apply_settings(name)
+            for text in self._apply_settings(name):
+                notices.warn(text)
         # The comparison waits for the user's other imports, which may still fill this module's registries.
         if is_outermost:
             self._module_count = 0

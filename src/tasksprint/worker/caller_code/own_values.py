@@ -67,6 +67,7 @@ class OwnValues:
         self._queries: Any = None
         self._process_data: Any = None
         self._assigned_early: dict[str, list[Route]] = {}  # The fields that were set before each module's import.
+        self.in_use: set[str] = set()  # The modules that this worker had imported before the script did.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -97,6 +98,9 @@ class OwnValues:
         if field.route[0] not in self.code.modules:
             return False
         route, related = field.full_route, self._related
+        fresh = _field(self._imported(None), field.route, step) if route[0] in self.in_use else None
+        if fresh is not None and fingerprint(other) == fresh != fingerprint(own):
+            return True  # The script has not changed it, so the initializer or a call has.
         if self.changes.is_written(field) or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):

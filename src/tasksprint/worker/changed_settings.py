@@ -1,4 +1,4 @@
-"""The settings of its process that an actor has changed, which are saved with its object.
+"""The settings that a worker has changed itself. The script's do not replace them, and an actor's are saved with it.
 
 These are the environment, the working directory, and the settings that a worker otherwise gets from the script. Only
 changes are saved, because the rest belongs to the machine on which the actor runs.
@@ -41,7 +41,7 @@ def _texts(values: dict[Any, Any]) -> dict[Any, str]:
 
 
 class ChangedSettings:
-    """Remembers the settings as they were before the actor ran, or when it had imported their module."""
+    """Remembers the settings as they were at `begin`, or at the end of their module's import."""
 
     def __init__(self) -> None:
         self._first: dict[str, dict[Any, str]] = {}  # Values may be changed in place, so this has their `repr`.
@@ -58,12 +58,12 @@ class ChangedSettings:
 
     def changes(self) -> Changes:
         if (raw := _raw_environment()) != self._of_os[0]:
-            self._of_os = raw, self._changes_of("os")
+            self._of_os = raw, self.changes_of("os")
         modules = filter(sys.modules.__contains__, _MODULES)
-        found = {module: self._of_os[1] if module == "os" else self._changes_of(module) for module in modules}
+        found = {module: self._of_os[1] if module == "os" else self.changes_of(module) for module in modules}
         return {module: changed for module, changed in found.items() if changed}
 
-    def _changes_of(self, module: str) -> dict[Any, Any]:
+    def changes_of(self, module: str) -> dict[Any, Any]:
         now = _read(module)
         texts = _texts(now)
         if texts == (first := self._first.setdefault(module, texts)):
