@@ -557,7 +557,9 @@ def test_an_update_of_chained_dictionaries_in_an_imported_object_arrives(tmp_pat
     assert (done.stdout, done.stderr) == ("1 2\n", "")
 
 
-def test_an_actor_imports_the_script_on_first_use_and_can_still_be_saved(tmp_path):
+@pytest.mark.warns
+def test_an_actor_imports_the_script_on_first_use_and_is_not_saved_after_that(tmp_path):
+    """A save would lack the state of the imported object, such as an open transaction."""
     text = """
         import sqlite3, tasksprint
         LINK = sqlite3.connect(":memory:")
@@ -573,7 +575,8 @@ def test_an_actor_imports_the_script_on_first_use_and_can_still_be_saved(tmp_pat
             __import__("os").environ["IS_IMPORTED"] = ""
     """
     done = script(tmp_path, text)
-    assert (done.stdout, done.stderr) == ("False [(1,), (1,), (1,)]\nTrue\n", "")
+    assert done.stdout == "False [(1,), (1,), (1,)]\nTrue\n"
+    assert "it has changed the global LINK" in done.stderr and "a call has caught" not in done.stderr
 
 
 @pytest.mark.warns

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from enum import Enum
 from importlib import import_module
 from itertools import islice
@@ -19,7 +19,6 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.changed_settings import ChangedSettings
 from tasksprint.worker.pickling import blobs, effects, transient
@@ -114,7 +113,6 @@ class OutsideState:
             self._known = self._scan()
             self.accept_threads()
             self.settings.begin()
-            script.replacing_placeholders = lambda: self.accepting() if _is_in_main_thread("") else nullcontext()
             self._hook.install()
 
     @contextmanager

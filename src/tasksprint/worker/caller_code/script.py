@@ -14,7 +14,7 @@ import pickle
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 from functools import partial, reduce
 from itertools import islice
 from types import CodeType, FunctionType, ModuleType
@@ -189,9 +189,8 @@ class Script:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
         with self._lock:  # Other threads wait until the import is complete.
             if id(placeholder) not in self._imported.originals and not self._depth and SOURCE in self._table:
-                with replacing_placeholders():
-                    self._find_originals(placeholder)
-                    self._share_held()
+                self._find_originals(placeholder)
+                self._share_held()
         return self._imported.originals.get(id(placeholder), (None, None))[1]
 
     def _find_originals(self, placeholder: Unsendable) -> None:
@@ -270,8 +269,6 @@ def _placeholders(value: Any) -> Iterator[Unsendable]:
 
 
 _current: Script | None = None
-# An actor sets this, so that the objects from an import of the script do not count as its own changes to globals.
-replacing_placeholders: Callable[[], AbstractContextManager[None]] = nullcontext
 _replaced: list[ModuleType] = []  # Keeps the node's original __main__ alive, since it is still running.
 
 
