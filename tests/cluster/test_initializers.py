@@ -225,8 +225,7 @@ def test_an_initializer_and_an_import_may_use_an_executor_of_their_own(tmp_path)
 
 LATE = """
 class Result: ...
-RATE, MODEL, ROWS, CACHE, PRESETS = 1, None, [0], {}, [{"size": 1}, {"size": 2}]
-CURRENT = PRESETS[0]
+RATE, MODEL, ROWS, CACHE = 1, None, [0], {}
 def load():
     global MODEL
     MODEL = Result(); ROWS.append(1); CACHE["a"] = 1
@@ -238,10 +237,11 @@ def load():
     [
         (".", "lab.RATE = 5", "", "lab.RATE", "5"),
         (".", "lab.load()", "", "bool(lab.MODEL), lab.ROWS, lab.CACHE", "(True, [0, 1], {'a': 1})"),
-        (".", "lab.load()", "lab.RATE = 2", "bool(lab.MODEL), lab.RATE", "(True, 2)"),
-        (".", "lab.RATE = 5", "lab.CURRENT = lab.PRESETS[1]", "lab.RATE, lab.CURRENT['size']", "(5, 2)"),
+        (".", "lab.RATE = 5", "import lab; lab.RATE = 1", "lab.RATE", "1"),
+        (".", "lab.load()", "from lab import ROWS; ROWS[0] = 2", "lab.ROWS", "[2]"),
+        (".", "lab.load()", "__import__('lab').CACHE = {'b': 2}", "lab.CACHE", "{'b': 2}"),
         ("site-packages", "lab.RATE = 5", "", "lab.RATE", "5"),
-        ("site-packages", "lab.CACHE['a'] = 1", "lab.RATE = 2", "lab.CACHE, lab.RATE", "({'a': 1}, 2)"),
+        ("site-packages", "lab.CACHE['a'] = 1", "import lab; lab.RATE = 2", "lab.CACHE, lab.RATE", "({'a': 1}, 2)"),
     ],
 )
 def test_a_setup_stays_if_the_script_imports_its_module_only_for_a_result(
@@ -255,7 +255,7 @@ def test_a_setup_stays_if_the_script_imports_its_module_only_for_a_result(
         def look(): import lab; return lab.Result(), ({call})
         with tasksprint.Executor(1, initializer=start) as ex:
             ex.submit(look).result()
-            import lab; {in_script}
+            {in_script}
             print(ex.submit(look).result()[1])
     """
     done = script(tmp_path, text, PYTHONPATH=str(tmp_path / folder))

@@ -96,6 +96,20 @@ def test_the_initializers_setting_stays_if_the_script_imports_the_library_later(
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
+def test_the_scripts_own_change_after_a_later_import_replaces_the_workers(tmp_path):
+    text = """
+        import tasksprint
+        def start(): import numpy; numpy.set_printoptions(precision=1, threshold=5)
+        def look(): import numpy; return [numpy.get_printoptions()[name] for name in ("precision", "threshold")]
+        with tasksprint.Executor(1, initializer=start) as ex:
+            ex.submit(look).result()
+            import numpy; numpy.set_printoptions(precision=3)
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("[3, 5]\n", "")
+
+
 def test_the_color_codes_that_seaborn_redefines_arrive(tmp_path):
     pytest.importorskip("matplotlib")
     lines = "import matplotlib; matplotlib.colors.get_named_colors_mapping().update(b='#123456')"

@@ -1,4 +1,4 @@
-"""The settings that a worker has changed itself. The script's do not replace them, and an actor's are saved with it.
+"""The settings that a worker has changed itself. They outlast the script's defaults, and are saved with an actor.
 
 These are the environment, the working directory, and the settings that a worker otherwise gets from the script. Only
 changes are saved, because the rest belongs to the machine on which the actor runs.
@@ -58,12 +58,17 @@ class ChangedSettings:
 
     def changes(self) -> Changes:
         if (raw := _raw_environment()) != self._of_os[0]:
-            self._of_os = raw, self.changes_of("os")
+            self._of_os = raw, self._changes_of("os")
         modules = filter(sys.modules.__contains__, _MODULES)
-        found = {module: self._of_os[1] if module == "os" else self.changes_of(module) for module in modules}
+        found = {module: self._of_os[1] if module == "os" else self._changes_of(module) for module in modules}
         return {module: changed for module, changed in found.items() if changed}
 
-    def changes_of(self, module: str) -> dict[Any, Any]:
+    def not_overruled(self, module: str, values: dict[Any, Any]) -> set[Any]:
+        """Return the changed settings for which `values` has only the library's default, or there is no default."""
+        changed, texts = self._changes_of(module), _texts(values)
+        return {key for key in changed.keys() & texts.keys() if self._first[module].get(key, texts[key]) == texts[key]}
+
+    def _changes_of(self, module: str) -> dict[Any, Any]:
         now = _read(module)
         texts = _texts(now)
         if texts == (first := self._first.setdefault(module, texts)):

@@ -40,7 +40,7 @@ class ModuleSnapshots:
     """The state of the user's modules that calls need, and of the parts of libraries that the script names."""
 
     def __init__(self, owner: Owner | None) -> None:
-        self._owner, self._early = owner, frozenset(sys.modules)
+        self._owner, self.script = owner, script_code.ScriptCode(early=frozenset(sys.modules))
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
@@ -49,7 +49,7 @@ class ModuleSnapshots:
 
     def _reset(self, generation: int) -> None:
         """Forget all records, because a module has been reloaded."""
-        self.generation, self.script = generation, script_code.ScriptCode()
+        self.generation, self.script = generation, script_code.ScriptCode(early=self.script.early)
         self._objects = ModuleObjects(self._initialized, has_script=self._owner is not None)
         self._base: dict[int, Described] = {}
         self._changes: dict[int, Described] = {}
@@ -156,6 +156,7 @@ class ModuleSnapshots:
             subclasses=self.subclasses,
             early_classes=self._early_classes,
             receivers={number: each.receivers for number, each in self._base.items() if each.receivers},
+            imports_late=script.imports_late(),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -183,7 +184,7 @@ class ModuleSnapshots:
     def _cover(self, *, has_modules: bool) -> None:
         """Read the script. With `has_modules`, number the objects of all user modules and of the libraries' parts."""
         if (version := script_code.current_version()) != self.script.version:
-            self.script = script_code.ScriptCode(version, self._early)
+            self.script = script_code.ScriptCode(version, self.script.early)
         self._objects.script = self.script
         if has_modules and len(self._covered) != len(sys.modules):
             for name in list(sys.modules):

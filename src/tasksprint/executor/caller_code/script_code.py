@@ -49,7 +49,7 @@ class ScriptCode:
 
     def __init__(self, version: object = None, early: Container[str] = ()) -> None:
         """`early` has the modules that the script had imported before any worker started."""
-        self.version, self._early = version, early
+        self.version, self.early = version, early
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
@@ -107,6 +107,13 @@ class ScriptCode:
                 is_changed = any(it.path[0] == variable and it.path[1:] for it in changes)
                 return None if is_changed else (sys.modules[module], name)
         return None
+
+    def imports_late(self) -> bool:
+        """Return whether the running code may import a user module that workers had first. It may then change that."""
+        found = (it for each in self.called for it in Code(*each).effects if it.action == IMPORTS)
+        late = {module_of(each.path[0]) for each in found if each.path[0] not in self.early}
+        is_dynamic = any({"__import__", "import_module"}.intersection(each.co_names) for each in self.reached)
+        return is_dynamic or any(may_be_user_module(name) for name in late if name and name not in self.early)
 
     def data_of(self, kind: type) -> list[str]:
         """Return the attributes of a class, except those that Python or a library has stored under a reserved name."""
@@ -226,7 +233,7 @@ class ScriptCode:
         """
         first = code.definitions.get(variable) if not self.own_codes[code.code][1] else None
         module = module_of(first.path[0]) if first and first.action == IMPORTS else ""
-        return is_library(module) and module not in self._early
+        return is_library(module) and module not in self.early
 
 
 def _library_of(code: Code, path: effects.Path) -> str | None:

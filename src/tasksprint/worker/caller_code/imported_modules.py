@@ -86,7 +86,8 @@ class ImportedModules:
                 hints = Hints(*pickle.load(stream))
             known = set(self._records.roots)
             self._state.look_for(self._records.extend(snapshot, hints))
-            self._own_values.in_use |= (self._records.roots.keys() - known) & sys.modules.keys()
+            if not hints.imports_late:
+                self._own_values.in_use |= (self._records.roots.keys() - known) & sys.modules.keys()
         if self._first_packages is None:
             self._own_settings.begin()
             self._first_packages = imports.late.get(PACKAGES, ([], frozenset()))[1]
@@ -238,8 +239,8 @@ class ImportedModules:
             self._settings[name] = {}
             return [f"the settings of {name} cannot be unpickled in the workers: {error}"]
         # The script may have imported the library only after the initializer has configured it here.
-        own = self._own_settings.changes_of(name) if name in settings.LIBRARIES else {}
-        return settings.write(name, {key: each for key, each in values.items() if key not in own})
+        kept = self._own_settings.not_overruled(name, values) if name in settings.LIBRARIES else ()
+        return settings.write(name, {key: each for key, each in values.items() if key not in kept})
 
     @contextmanager
     def _keeping_state(self, *, rewinds: bool, kept: Sequence[str] = ()) -> Iterator[None]:
