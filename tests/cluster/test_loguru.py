@@ -73,8 +73,19 @@ def test_a_modules_file_causes_no_warning_even_if_each_process_has_its_own(tmp_p
 
 @calls
 @pytest.mark.warns
-def test_a_file_that_only_the_script_has_added_causes_a_warning(tmp_path, call):
-    assert run(tmp_path, call, before=TO_FILE)[1].count(WARNING) == 1
+@pytest.mark.parametrize("line", [TO_FILE, "logger.add(sys.stdout, enqueue=True)"])
+def test_a_file_or_queue_that_only_the_script_has_added_causes_a_warning(tmp_path, call, line):
+    assert run(tmp_path, call, before=line)[1].count(WARNING) == 1
+
+
+@pytest.mark.warns
+def test_an_actor_gets_that_warning_too(tmp_path):
+    between = "ex.actor(type('Job', (), {'run': lambda self: work()})).run().result()"
+    assert run(tmp_path, "int", before=TO_FILE, between=between)[1].count(WARNING) == 1
+
+
+def test_a_modules_queue_causes_no_warning(tmp_path):
+    assert run(tmp_path, "lab.work", in_module="logger.remove(); logger.add(len, enqueue=True)") == ([], "")
 
 
 @calls

@@ -219,11 +219,10 @@ class Calls(Node):
         try:
             _check_python(python)
             with local.printing_to_job_log() if prints and local is not None else nullcontext():
-                return (
-                    self._stream.run(step, durable)
-                    if step["op"] == steps.TAKE
-                    else self._actor.run(step, chain, durable)
-                )
+                is_take = step["op"] == steps.TAKE
+                result = self._stream.run(step, durable) if is_take else self._actor.run(step, chain, durable)
+            self._worker.report_differences()
+            return result
         except Unfit as error:
             self.mark_unfit(str(error))
             raise TaskFailed(str(error)) from None

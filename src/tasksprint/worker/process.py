@@ -171,9 +171,12 @@ class Worker:
             self._job_directory.warn_of_new_files()
         self._unshared.warn_of_writes()
         self._script.watched.report_writes()
-        self._imported.report_differences()
+        self.report_differences()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
+
+    def report_differences(self) -> None:
+        self._imported.report_differences()
 
     def advice_for(self, error: BaseException) -> str:
         """Return the text to add to a call's traceback. The exception itself must stay the same as in a pool."""

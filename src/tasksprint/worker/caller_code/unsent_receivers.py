@@ -15,10 +15,10 @@ from typing import Any
 from weakref import ReferenceType
 
 from tasksprint.worker.caller_code.counterparts import Counterparts
-from tasksprint.worker.pickling import layout, transient
+from tasksprint.worker.pickling import layout, shared_memory, transient
 
 SEARCHED_PARTS = 2_000
-A_FILE = "a log or output file"  # Files are only counted, because a name may have the time or the process id in it.
+A_FILE = "a log file or a queue"  # Files are only counted, because a name may have the time or the process id in it.
 
 
 def receivers_in(signal: Any) -> dict[layout.Step, list[str]]:
@@ -28,11 +28,14 @@ def receivers_in(signal: Any) -> dict[layout.Step, list[str]]:
 
 
 def files_in(value: Any) -> list[str]:
-    """Return `A_FILE` for each file that an object writes to, other than through `logging` or a temporary file."""
+    """Return `A_FILE` for each file that an object writes to, other than through `logging` or a temporary file.
+
+    Its queues to other processes, as after loguru's `enqueue=True`, count as one more.
+    """
     walked: Any = ((type(holder), it) for _, holder, it in islice(layout.walk(value), SEARCHED_PARTS))
-    parts = (it for holder, it in walked if not transient.is_handle(holder))
+    parts = [it for holder, it in walked if not transient.is_handle(holder)]
     files = (it for it in parts if issubclass(type(it), io.IOBase) and os.path.isfile(transient.file_of(it)))
-    return [A_FILE for each in files if each.writable()]
+    return [A_FILE for each in files if each.writable()] + [A_FILE] * any(map(shared_memory.is_primitive, parts))
 
 
 def _functions_in(container: Any, *, is_weak_only: bool = False) -> list[str]:
