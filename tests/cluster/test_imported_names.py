@@ -96,11 +96,12 @@ def test_an_argument_and_a_result_have_the_librarys_own_module_and_class(tmp_pat
     assert run(tmp_path, text) == "True True\nTrue\n"
 
 
-def test_an_object_that_the_script_changes_still_comes_from_an_import_of_the_script(tmp_path):
-    text = """
+@pytest.mark.parametrize("line", ["parse.level = 2", "def start(): parse.level = 2\n        start()"])
+def test_an_object_that_the_script_changes_still_comes_from_an_import_of_the_script(tmp_path, line):
+    text = f"""
         import tasksprint
         from rack import parse
-        parse.level = 2
+        {line}
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex: print(ex.submit(lambda: parse.level).result())
     """

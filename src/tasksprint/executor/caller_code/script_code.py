@@ -100,7 +100,8 @@ class ScriptCode:
 
     def origin_of(self, variable: str, value: Any) -> tuple[ModuleType, str] | None:
         """Return the module and the name from which the code has imported a global that it has not changed since."""
-        changes = (it for code in self._running() for it in code.effects if it.action in (ASSIGNS, effects.DROPS))
+        found = (it for code in self.own_codes if code in self.reached for it in effects.of(code))
+        changes = (each for each in found if each.action in (ASSIGNS, effects.DROPS))
         for full_name, each in self.imports:
             module, _, name = (f"{full_name}.{variable}" if each == "*" else full_name).rpartition(".")
             if each in (variable, "*") and global_at(module, name) is value:
