@@ -3,6 +3,7 @@
 import textwrap
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 LIBRARY = """
@@ -106,3 +107,22 @@ def test_an_object_that_the_script_changes_still_comes_from_an_import_of_the_scr
             with tasksprint.Executor(1) as ex: print(ex.submit(lambda: parse.level).result())
     """
     assert run(tmp_path, text) == "2\n"
+
+
+def test_names_and_settings_arrive_on_a_machine_that_sees_none_of_the_files(tmp_path):
+    pytest.importorskip("mpmath")
+    (folder := tmp_path / "project").mkdir()
+    (folder / "lab.py").write_text("from secrets import choice")
+    text = """
+        import decimal, mpmath, sys, tasksprint
+        from lab import choice
+        from mpmath import mpf
+        from sys import float_info
+        decimal.DefaultContext.prec = 5
+        def look(): return choice("a"), float_info.dig, type(mpmath.sqrt(2)) is mpf, decimal.Context().prec
+        with tasksprint.Executor(sys.argv[1]) as ex: print(*ex.submit(look).result())
+    """
+    (tmp_path / "cluster").mkdir()
+    with isolated_cluster(tmp_path / "cluster", clients=1) as cluster:
+        done = script(folder, text, cluster.address, **cluster.variables)
+    assert (done.stdout, done.stderr) == ("a 15 True 5\n", "")
