@@ -70,7 +70,7 @@ class ScriptCode:
         for code, (namespace, has_run) in self.own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
-            self._read(Code(code, namespace))
+            self._read(Code(code, namespace), has_run=has_run)
         self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
         for name in filter(self._needs_builtin, _added_builtins() if version else ()):
             self.uses.places[Place("builtins", "", name, is_internal=True)] = None
@@ -201,7 +201,8 @@ class ScriptCode:
         running, called = self._running(), [Code(*each) for each in self.called]
         return {it.partition(".")[0]: seeded_imports.find(running, called, it) for it in ("random", "numpy.random")}
 
-    def _read(self, code: Code) -> None:
+    def _read(self, code: Code, *, has_run: bool) -> None:
+        skipped = set() if has_run else self._left_to_workers(code)
         used, paths, latest, start = set[str](), set[effects.Path](), -1, len(self.imports)
         for effect in code.effects:
             action, path = effect[:2]
@@ -224,17 +225,16 @@ class ScriptCode:
                 paths.add(path if action in (ASSIGNS, effects.DROPS) else path[:1])
                 self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
-                if not self._is_left_to_workers(code, path[0]):
+                if path[0] not in skipped:
                     self.uses.add(effect, code)
 
-    def _is_left_to_workers(self, code: Code, variable: Any) -> bool:
-        """Return whether a variable has a library that workers may have set up before the script imported it.
+    def _left_to_workers(self, function: Code) -> set[str]:
+        """Return the variables that have a library which workers may have set up before the script imported it.
 
         The script imports it when it loads a result, for example, and its defaults must then not replace that setup.
         """
-        first = code.definitions.get(variable) if not self.own_codes[code.code][1] else None
-        module = module_of(first.path[0]) if first and first.action == IMPORTS else ""
-        return is_library(module) and module not in self.early
+        modules = {each.path[1]: module_of(each.path[0]) for each in function.effects if each.action == IMPORTS}
+        return {variable for variable, module in modules.items() if is_library(module) and module not in self.early}
 
 
 def _library_of(code: Code, path: effects.Path) -> str | None:
