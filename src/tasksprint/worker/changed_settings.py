@@ -64,7 +64,7 @@ class ChangedSettings:
         return {module: changed for module, changed in found.items() if changed}
 
     def not_overruled(self, module: str, values: dict[Any, Any]) -> set[Any]:
-        """Return the changed settings for which `values` has only the library's default, or there is no default."""
+        """Return the settings that this process has changed, unless `values` differ from their known defaults too."""
         changed, texts = self._changes_of(module), _texts(values)
         return {key for key in changed.keys() & texts.keys() if self._first[module].get(key, texts[key]) == texts[key]}
 

@@ -54,8 +54,9 @@ def _of_mpmath(mpmath: Any) -> dict[tuple[str, str], Any]:
 
 
 def _of_gmpy2(gmpy2: Any) -> dict[str, Any]:
-    """A context cannot be pickled. Each of its flags, which computations raise, has a trap of the same name."""
+    """Return the attributes of the context, which itself cannot be pickled."""
     members = vars(type(context := gmpy2.get_context()))
+    # An attribute that has a trap, such as `inexact`, is a flag that computations set, and not a setting.
     names = (name for name, each in members.items() if hasattr(each, "__set__") and f"trap_{name}" not in members)
     return {name: getattr(context, name) for name in names}
 
@@ -157,13 +158,10 @@ def _assign(module: Any, path: str, value: Any) -> None:
     setattr(reduce(getattr, names, module), last, value)
 
 
-def read(name: str) -> dict[Any, Any]:
+def read(name: str, paths: Iterable[Any] = ()) -> dict[Any, Any]:
     """Return all settings of a module. The key `(setter, None)` has the arguments and keyword arguments of a setter."""
-    return read_library(name) | _arguments_of_setters(name)
-
-
-def _arguments_of_setters(name: str) -> dict[Any, Any]:
-    return {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
+    of_setters = {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
+    return read_library(name, paths) | of_setters
 
 
 def changed() -> dict[str, ProcessSetting]:
@@ -191,7 +189,7 @@ def _setter_calls(names: Container[str], *, skips_defaults: bool = False) -> Ite
 
 def write(name: str, settings: dict[Any, Any]) -> list[str]:
     """Change the settings of an imported module that differ from these. Return a description of each failure."""
-    present, failures = read_library(name, settings) | _arguments_of_setters(name), []
+    present, failures = read(name, settings), []
     assign = _BY_MODULE[name].write if name in LIBRARIES else _assign
     with warnings.catch_warnings(action="ignore"):
         for key, value in settings.items():

@@ -154,9 +154,10 @@ class ModuleObjects:
 
         Without `has_state`, an instance of the library's own class gets a mere reference, and the worker's object stays
         as it is. Plain data, such as a dict or Faker's random generator, is changed through the objects that hold it.
-        A class always gets a reference, and so does a compiled function that the script only calls.
+        A class with an alias always gets a reference, and so does a compiled function that the script only calls.
         """
-        if type(value) is FunctionType or (place := (alias := alias_of(value)) or place_of(value)) is None:
+        alias = alias_of(value)
+        if type(value) is FunctionType or (place := alias or place_of(value)) is None:
             return None
         is_plain = str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]
         is_function = callable(value) and hasattr(type(value), "__get__") and place not in self.script.uses.places

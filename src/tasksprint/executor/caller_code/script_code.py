@@ -112,9 +112,9 @@ class ScriptCode:
     def imports_late(self) -> bool:
         """Return whether the running code may import a user module that workers had first. It may then change that."""
         found = (it for each in self.called for it in Code(*each).effects if it.action == IMPORTS)
-        late = {module_of(each.path[0]) for each in found if each.path[0] not in self.early}
+        imported = {module_of(each.path[0]) for each in found}
         is_dynamic = any({"__import__", "import_module"}.intersection(each.co_names) for each in self.reached)
-        return is_dynamic or any(may_be_user_module(name) for name in late if name and name not in self.early)
+        return is_dynamic or any(may_be_user_module(name) for name in imported if name and name not in self.early)
 
     def data_of(self, kind: type) -> list[str]:
         """Return the attributes of a class, except those that Python or a library has stored under a reserved name."""

@@ -50,7 +50,7 @@ def _public_place(module: str, value: Any) -> Place | None:
 
 
 def alias_of(kind: Any) -> Place | None:
-    """Return the global of a library that has one of its classes whose own name leads nowhere, such as `mpmath.mpf`."""
+    """For a library's class that cannot be imported by its own name, return a global that has it, like `mpmath.mpf`."""
     if not issubclass(type(kind), type) or is_importable(kind):
         return None
     is_compiled = is_native(kind)  # Its module need not exist, as for `cv2.SimpleBlobDetector.Params`.

@@ -146,7 +146,7 @@ class Hints(NamedTuple):
     # Its classes that have a metaclass or `__init_subclass__` from a user module, and are older than all records.
     early_classes: Collection[str] = ()
     receivers: Mapping[int, Collection[str]] = {}  # The names of the functions that are connected to each signal.
-    imports_late: bool = True  # False if only loading a result can have made it import a module after the workers.
+    imports_late: bool = True  # Whether its own code may import a user module after the workers have started.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -67,7 +67,7 @@ class OwnValues:
         self._queries: Any = None
         self._process_data: Any = None
         self._assigned_early: dict[str, list[Route]] = {}  # The fields that were set before each module's import.
-        self.in_use: set[str] = set()  # The modules that this worker had before a result brought them to the script.
+        self.in_use: set[str] = set()  # This worker had these modules before the script imported them for a result.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
