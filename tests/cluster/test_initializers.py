@@ -232,21 +232,7 @@ def load():
 """
 
 
-@pytest.mark.parametrize(
-    ("folder", "in_initializer", "in_script", "call", "output"),
-    [
-        (".", "lab.RATE = 5", "", "lab.RATE", "5"),
-        (".", "lab.load()", "", "bool(lab.MODEL), lab.ROWS, lab.CACHE", "(True, [0, 1], {'a': 1})"),
-        (".", "lab.RATE = 5", "import lab; lab.RATE = 1", "lab.RATE", "1"),
-        (".", "lab.load()", "from lab import ROWS; ROWS[0] = 2", "lab.ROWS", "[2]"),
-        (".", "lab.load()", "__import__('lab').CACHE = {'b': 2}", "lab.CACHE", "{'b': 2}"),
-        ("site-packages", "lab.RATE = 5", "", "lab.RATE", "5"),
-        ("site-packages", "lab.CACHE['a'] = 1", "import lab; lab.RATE = 2", "lab.CACHE, lab.RATE", "({'a': 1}, 2)"),
-    ],
-)
-def test_a_setup_stays_if_the_script_imports_its_module_only_for_a_result(
-    tmp_path, folder, in_initializer, in_script, call, output
-):
+def import_late(tmp_path, folder, in_initializer, in_script, call):
     (tmp_path / folder).mkdir(exist_ok=True)
     (tmp_path / folder / "lab.py").write_text(LATE)
     text = f"""
@@ -258,5 +244,36 @@ def test_a_setup_stays_if_the_script_imports_its_module_only_for_a_result(
             {in_script}
             print(ex.submit(look).result()[1])
     """
-    done = script(tmp_path, text, PYTHONPATH=str(tmp_path / folder))
+    return script(tmp_path, text, PYTHONPATH=str(tmp_path / folder))
+
+
+@pytest.mark.parametrize(
+    ("folder", "in_initializer", "in_script", "call", "output"),
+    [
+        (".", "lab.RATE = 5", "", "lab.RATE", "5"),
+        (".", "lab.load()", "", "bool(lab.MODEL), lab.ROWS, lab.CACHE", "(True, [0, 1], {'a': 1})"),
+        (".", "", "import lab; lab.RATE = 2", "lab.RATE", "2"),
+        (".", "lab.load()", "import lab; lab.load()", "lab.ROWS", "[0, 1]"),
+        ("site-packages", "lab.RATE = 5", "", "lab.RATE", "5"),
+        ("site-packages", "lab.CACHE['a'] = 1", "import lab; lab.RATE = 2", "lab.CACHE, lab.RATE", "({'a': 1}, 2)"),
+    ],
+)
+def test_a_late_import_that_undoes_no_setup_is_quiet(tmp_path, folder, in_initializer, in_script, call, output):
+    done = import_late(tmp_path, folder, in_initializer, in_script, call)
     assert (done.stdout, done.stderr) == (f"{output}\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("in_initializer", "in_script", "call", "output"),
+    [
+        ("lab.RATE = 5", "import lab", "lab.RATE", "1"),
+        ("lab.RATE = 5", "import lab; lab.RATE = 1", "lab.RATE", "1"),
+        ("lab.load()", "from lab import ROWS; ROWS[0] = 2", "lab.ROWS", "[2]"),
+        ("lab.load()", "__import__('lab').CACHE = {'b': 2}", "lab.CACHE", "{'b': 2}"),
+    ],
+)
+def test_a_late_import_that_undoes_a_setup_causes_one_warning(tmp_path, in_initializer, in_script, call, output):
+    done = import_late(tmp_path, ".", in_initializer, in_script, call)
+    assert done.stdout == f"{output}\n"
+    assert done.stderr.count("Warning") == done.stderr.count("has imported lab after a worker had changed it") == 1

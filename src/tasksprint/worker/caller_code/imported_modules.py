@@ -86,8 +86,7 @@ class ImportedModules:
                 hints = Hints(*pickle.load(stream))
             known = set(self._records.roots)
             self._state.look_for(self._records.extend(snapshot, hints))
-            if not hints.imports_late:
-                self._own_values.in_use |= (self._records.roots.keys() - known) & sys.modules.keys()
+            self._own_values.in_use |= (self._records.roots.keys() - known) & sys.modules.keys()
         if self._first_packages is None:
             self._own_settings.begin()
             self._first_packages = imports.late.get(PACKAGES, ([], frozenset()))[1]

@@ -67,7 +67,7 @@ class OwnValues:
         self._queries: Any = None
         self._process_data: Any = None
         self._assigned_early: dict[str, list[Route]] = {}  # The fields that were set before each module's import.
-        self.in_use: set[str] = set()  # This worker had these modules before the script imported them for a result.
+        self.in_use: set[str] = set()  # This worker had these modules before the script sent their state.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -98,9 +98,8 @@ class OwnValues:
         if field.route[0] not in self.code.modules:
             return False
         route, related = field.full_route, self._related
-        fresh = _field(self._imported(None), field.route, step) if route[0] in self.in_use else None
-        if fresh is not None and fingerprint(other) == fresh != fingerprint(own):
-            return True  # The script has not changed it, so the initializer or a call has.
+        if route[0] in self.in_use and self._outlasts_late_import(field):
+            return True
         if self.changes.is_written(field) or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):
@@ -132,6 +131,24 @@ class OwnValues:
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
         self._own_fields.update([route] if is_own else ())
         return is_own
+
+    def _outlasts_late_import(self, field: Difference) -> bool:
+        """Return whether this worker keeps a change that it has made before the script imported the module.
+
+        If the script's own code has imported it, all of the script's values win, as in release 0.4. A mixture could
+        keep a cache that belongs to the worker's earlier settings.
+        """
+        hints = self.records.hints
+        if hints.imports_late and not hints.of_initializer:
+            return False
+        fresh = _field(self._imported(None), field.route, field.step)
+        is_changed_here = fingerprint(field.other) == fresh != fingerprint(field.own)
+        if is_changed_here and hints.imports_late:
+            self.records.warn(
+                f"the script has imported {field.route[0]} after a worker had changed it. Calls now get the script's "
+                "values, whereas a process pool would keep the worker's: import it before you create the Executor"
+            )
+        return is_changed_here and not hints.imports_late
 
     def is_local(self) -> bool:
         return self._environment()[1]
