@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from abc import ABCMeta
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -14,9 +15,8 @@ from tasksprint.executor.pickling.library_objects import Place, alias_of, name_o
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, has_own_pickling, is_atom, is_open, is_proxy, library_name
-from tasksprint.worker.pickling.module_locations import is_library
-from tasksprint.worker.pickling.trial_copies import digest
+from tasksprint.worker.pickling.layout import fields_of, has_identity, is_atom, is_open, is_proxy, library_name
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
@@ -32,6 +32,18 @@ def registries_of(top: str) -> list[Place]:
     return [Place(top, "", name, True) for name in sorted(REGISTRY_DICTS.get(top, ()))]
 
 
+def virtual_subclasses(call: Effect, code: Code) -> list[Place]:
+    """Return what a call like `numbers.Real.register(Decimal)` adds to a library's abstract class."""
+    *_, base, called = code.objects_on(call.path)
+    if called is not ABCMeta.register or not is_library(base.__module__):
+        return []
+    # Libraries register classes too, and a worker must not import those. The argument may be a loop variable.
+    given, names = [code.value_of(each) for each in call.arguments], code.code.co_names
+    registered = ((str(step), it) for step, it in fields_of(base).items() if step not in vars(base))
+    own = (step for step, it in registered if it in given or it.__name__ in names or it.__module__ in SCRIPT_NAMES)
+    return [Place(*name_of(base), step, True) for step in own]
+
+
 def is_unseen(call: Effect, function: Any, top: str) -> bool:
     """Return whether a call of a function of the library `top` changes something that cannot be compared."""
     if not call.is_for_effect or top in COVERED:
@@ -40,7 +52,7 @@ def is_unseen(call: Effect, function: Any, top: str) -> bool:
         return top in REGISTRIES - {"builtins"}
     # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
     has_constants = bool(call.arguments) and all(isinstance(each[0], tuple) for each in call.arguments)
-    return _assigns_in_unsendable(function) if type(function) is FunctionType else has_constants
+    return has_constants and type(function) is not FunctionType
 
 
 def globals_changed(call: Effect, function: FunctionType, top: str) -> list[Place]:
@@ -104,9 +116,9 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
     is_covered = _library_of(callee) in COVERED  # Only an attribute that it assigns directly is missing in the table.
     code, found = callee.code, callee.effects
     parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
-    returned = {each.path[:-1] for each in found if each.action == effects.RETURNS}  # The caller drops these results.
+    dropped = set(dropped_calls(callee))
     for each in found:
-        is_dropped = each.action == effects.DROPS or (each.action == effects.CALLS and each.path in returned)
+        is_dropped = each in dropped
         if (is_dropped or each.action == ASSIGNS) and each.inputs & local:
             start = callee.value_of(each.path[:1])
             if is_covered:
@@ -124,13 +136,10 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
                 yield from arguments_stored(each, callee, depth + 1)
 
 
-@lru_cache(4_096)
-def _assigns_in_unsendable(function: FunctionType) -> bool:
-    """Return whether a function assigns a computed value inside a global that refuses to be pickled, as absl's do."""
-    found, local = effects.of(function.__code__), effects.local_variables(function.__code__)
-    paths = (each.path for each in found if each.action == ASSIGNS and each.path[1:] and each.inputs & local)
-    holders = (function.__globals__.get(path[0]) for path in paths if path[0] not in local)
-    return any(has_own_pickling(type(each)) and not digest(each) for each in holders)
+def dropped_calls(function: Code) -> list[Effect]:
+    """Return the calls whose results a function drops, or returns to a caller that drops them."""
+    returned = {(effects.CALLS, each.path[:-1]) for each in function.effects if each.action == effects.RETURNS}
+    return [each for each in function.effects if each.action == effects.DROPS or each[:2] in returned]
 
 
 def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[str, str]]:

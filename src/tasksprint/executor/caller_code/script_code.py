@@ -24,7 +24,7 @@ from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner
-from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, is_user_scope
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, in_order, is_user_scope
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import (
@@ -146,6 +146,13 @@ class ScriptCode:
 
     def changed_among(self, ids: Set[int]) -> dict[int, bool]:
         return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
+
+    def past_effects(self) -> Iterator[tuple[Code, Effect]]:
+        """Yield the effects above the lines that are running now, including those of the functions that they call."""
+        lines, entered = {each.f_code: each.f_lineno for each in running_frames()}, set[CodeType]()
+        for code in self._running():
+            above = [each for each in code.effects if each.lines.stop <= (lines.get(code.code) or sys.maxsize)]
+            yield from in_order(code, above, entered, self.reached)
 
     def _called(self, limit: int) -> Iterator[Code]:
         return islice(called_from(self._running()), len(self.own_codes) + limit)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import archives
+from tasksprint.executor.caller_code import archives, library_setters
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.repeated_imports import cycle_starts, needed_first, repeated_imports
 from tasksprint.executor.caller_code.script_code import current_version, module_of
@@ -19,6 +19,7 @@ from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, START, Imports, install
+from tasksprint.worker.caller_code.library_outlines import outline
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -53,6 +54,9 @@ class ScriptImports:
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
         if self.sends_settings:
+            if self._seen[0] is None:
+                calls = library_setters.configured_by(snapshots.script.past_effects())
+                snapshots.configured = {route: (call, it) for route, call in calls.items() if (it := outline(route))}
             # Later assignments are left out, because a running worker cannot tell them from the initializer's.
             paths = snapshots.script.uses.intercepted if self._seen[0] is None else {}
             libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())

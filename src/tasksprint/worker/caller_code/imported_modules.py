@@ -20,6 +20,7 @@ from tasksprint.sdk.import_hook import ImportHook, being_imported, is_complete
 from tasksprint.sdk.seeding import import_draws
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
+from tasksprint.worker.caller_code.library_outlines import UNREPEATED, MissingConfiguration
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
@@ -36,7 +37,6 @@ PACKAGES = "$packages"
 FIRST = "$first "  # The entry `FIRST + name` has the imports to repeat before the module of that name.
 START = "$start "  # The entry `START + name` has the module at which the script has entered that one's import cycle.
 KEPT = "$kept "  # The entry `KEPT + name` has the libraries that the script has used before that module's import.
-UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
 
 class Imports(NamedTuple):
@@ -67,6 +67,7 @@ class ImportedModules:
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._subclasses = SubclassLists(lambda: self._user_imports > 0)
+        self._configuration = MissingConfiguration()
         self.loggers = ScriptLoggers()
         self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
@@ -96,7 +97,7 @@ class ImportedModules:
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        has_work = bool(imports.repeated or roots or self.loggers.is_guarding)
+        has_work = bool(imports.repeated or roots or self._records.hints.configured or self.loggers.is_guarding)
         return is_listed or (has_work and not self._is_inside_import())
 
     def _is_ready(self, name: str) -> bool:
@@ -130,6 +131,7 @@ class ImportedModules:
         self._state.reopened.report()
         self._state.rows.report()
         self._state.receivers.report()
+        self._configuration.report()
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""
@@ -165,6 +167,7 @@ class ImportedModules:
                         notices.warn(text)
                 self._state.run_setups()
         self._subclasses.prepare(self._records.hints.subclasses, self._code.modules)
+        self._configuration.compare(self._records.hints.configured, is_ready)
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
@@ -179,6 +182,7 @@ class ImportedModules:
 
     def after_initializer(self, initializer: object) -> None:
         self._state.after_initializer(initializer)
+        self._configuration.end_initializer()
 
     @contextmanager
     def importing_script(self) -> Iterator[None]:

@@ -147,6 +147,8 @@ class Hints(NamedTuple):
     early_classes: Collection[str] = ()
     receivers: Mapping[int, Collection[str]] = {}  # The names of the functions that are connected to each signal.
     imports_late: bool = True  # Whether its own code may import a user module after the workers have started.
+    # The parts of libraries that it has configured, each with the function that it has called and its `outline`.
+    configured: Mapping[Route, tuple[str, dict[int, int]]] = {}
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

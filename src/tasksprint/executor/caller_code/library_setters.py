@@ -1,0 +1,132 @@
+"""Finds the state that the script has configured deep inside a library, as with `dask.config.set(...)`.
+
+That state is not sent, because it may be valid only in the script's process, like the address of a scheduler. A worker
+compares it with its own, and warns (`worker.caller_code.library_outlines`).
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from inspect import getattr_static
+from itertools import islice, takewhile
+from types import FunctionType, ModuleType
+
+from tasksprint.executor.caller_code.library_stores import COVERED, dropped_calls
+from tasksprint.worker.caller_code.import_state import value_at
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_instance, target
+from tasksprint.worker.pickling import effects, layout
+from tasksprint.worker.pickling.effects import ASSIGNS, COMPUTED_KEY, RESULT, Effect, Path
+from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.module_locations import is_library
+
+DEPTH_MAX, FUNCTIONS_MAX = 3, 30  # The limits for the functions that are read for one of the script's calls.
+
+
+def configured_by(calls: Iterable[tuple[Code, Effect]]) -> dict[Route, str]:
+    """Return where the calls of libraries' functions and classes store their arguments, with the name of the call."""
+    found, seen = dict[Route, str](), set[object]()
+    for code, call in (each for each in calls if each[1].action == effects.DROPS):
+        with suppress(Exception):  # A proxy may raise anything when it is inspected.
+            callee = _Function(code, {}).callee(call)
+            if callee and callee.code.code not in seen and not is_instance(code.objects_on(call.path)[-2]):
+                seen.add(callee.code.code)
+                stores = (it for each in islice(callee.with_callees(), FUNCTIONS_MAX) for it in each.stores())
+                found = dict.fromkeys(stores, ".".join(call.path)) | found
+    found.pop(("logging", "_logRecordFactory"), None)  # The script applies it to the records that it receives.
+    return found
+
+
+@dataclass
+class _Function:
+    """A function, with the parts of libraries that it is given. A route starts with the name of a module."""
+
+    code: Code
+    given: Mapping[str, list[Route]]
+    depth: int = 0
+
+    def with_callees(self) -> Iterator[_Function]:
+        """Yield this function, whose result is dropped, and then those that it calls only for their effects."""
+        for function in (waiting := [self]):
+            yield function
+            waiting += filter(None, map(function.callee, dropped_calls(function.code)))
+
+    def stores(self) -> Iterator[Route]:
+        """Yield where the function stores its arguments. If it returns a value, that is more likely to be a cache."""
+        code = self.code
+        if effects.returns_value(it for it in code.effects if it.path[-1] != RESULT):
+            return
+        changes = (it for it in code.effects if it.action in (ASSIGNS, effects.DROPS))
+        for each in (it for it in changes if it.path[1:] or it.path[0] not in code.local_variables):
+            # Most state of the standard library belongs to the process, so only its plainest setters count.
+            is_plain = not each.path[1:] and each.arguments == (effects.parameters(code.code),)
+            for route in self.routes(each.path if each.action == ASSIGNS else each.path[:-1]):
+                is_store = each.action == ASSIGNS or issubclass(type(value_at(route)), dict | list | ContextVar)
+                is_standard = _package(route[0]) in sys.stdlib_module_names
+                if is_store and (is_plain if is_standard else effects.uses_arguments(code.code, each)):
+                    yield route[:-1] if _is_intercepted(route) else route
+
+    def callee(self, call: Effect) -> _Function | None:
+        if self.depth > DEPTH_MAX:
+            return None
+        code, holders = self.code, self.routes(call.path[:-1])
+        if holders:  # The object is known even if a getter returns it.
+            code = Code(code.code, {"": value_at(holders[0])})
+            call = call._replace(path=("", call.path[-1]))
+        if (callee := code.callee(call)) is None or not _is_compared(callee.scope.get("__name__")):
+            return None
+        *_, holder, called = code.objects_on(call.path)
+        receivers = [holders if it is holder else [] for it in target(holder, called)[1]]
+        given = by_parameter(callee.code, receivers + list(map(self.routes, call.arguments)), call.keywords)
+        return _Function(callee, given, self.depth + 1)
+
+    def routes(self, path: Path, expanded: frozenset[str] = frozenset()) -> list[Route]:
+        """Return the parts of libraries that a path may lead to. A route ends before a computed key."""
+        code, variable = self.code, path[0] if path else None
+        if RESULT in path:
+            at = len(path) - 1 - path[::-1].index(RESULT)
+            starts, steps = self._results(path[:at], expanded), path[at + 1 :]
+        elif path and type(module := code.value_of(path[:1])) is ModuleType:
+            starts, steps = [(module.__name__,)], path[1:]
+        elif variable in code.local_variables:
+            values = () if variable in expanded else sorted(code.stores.get((variable,), ()), key=str)
+            starts = [it for each in values if each for it in self.routes(each[0], expanded | {variable})]
+            starts, steps = [*self.given.get(variable, ()), *starts], path[1:]
+        else:
+            starts, steps = [(code.scope["__name__"],)] if variable in code.scope else [], path
+        for step in takewhile(lambda it: it not in (COMPUTED_KEY, "__dict__"), steps):
+            starts = [_extended(each, step) for each in starts]
+        return [each for each in dict.fromkeys(starts) if _is_compared(each[0])]
+
+    def _results(self, called: Path, expanded: frozenset[str]) -> list[Route]:
+        """Return the parts of libraries that a call of a getter may return."""
+        if type(self.code.objects_on(called)[-2]) is ContextVar:
+            return [(*each, layout.CONTENTS) for each in self.routes(called[:-1], expanded)]
+        callee = self.code.callee(Effect(effects.CALLS, called, range(0))) if self.depth <= DEPTH_MAX else None
+        if callee is None or callee.code.co_argcount > len(callee.bound):
+            return []
+        getter = _Function(callee, {}, self.depth + 1)
+        return [it for each in callee.effects if each.action == effects.RETURNS for it in getter.routes(each.path)]
+
+
+def _extended(route: Route, step: layout.Step) -> Route:
+    """Add a step to a route, which starts at the last module on the way."""
+    return (value.__name__,) if type(value := value_at((*route, step))) is ModuleType else (*route, step)
+
+
+def _is_intercepted(route: Route) -> bool:
+    """Return whether a property or `__setattr__` keeps an attribute somewhere else in its object."""
+    kind = type(value_at(route[:-1]))
+    has_hook = type(kind.__setattr__) is FunctionType or type(getattr_static(kind, str(route[-1]), None)) is property
+    return has_hook and value_at(route) is layout.MISSING
+
+
+def _package(module: object) -> str:
+    return str(module).partition(".")[0]
+
+
+def _is_compared(module: object) -> bool:
+    return module in sys.modules and is_library(str(module)) and _package(module) not in COVERED

@@ -1,0 +1,105 @@
+"""A warning names a library's setter whose effect a worker lacks, and appears only if the worker does lack it."""
+
+import textwrap
+
+import pytest
+from tests.cluster.running import script
+
+LIBRARY = """
+import contextvars
+class Scope:
+    def __init__(self): self._tags = {}
+    def add(self, key, value): self._tags[key] = value
+_scope, _screen, _sizes = contextvars.ContextVar("scope"), None, {}
+def scope():  # As in Sentry.
+    if (found := _scope.get(None)) is None:
+        _scope.set(found := Scope())
+    return found
+def tag(key, value): return scope().add(key, value)
+class Screen:  # As in rich.
+    def __init__(self, width=80): self.width = width
+    def show(self, text): text.center(self.width)
+def screen():
+    global _screen
+    if _screen is None:
+        _screen = Screen()
+    return _screen
+def resize(width): screen().__dict__ = vars(Screen(width))
+def show(text): return screen().show(text)
+class Checker:
+    def __init__(self, text): self.size(text)
+    def size(self, text):
+        _sizes[text] = len(text)
+        return _sizes[text]
+"""
+LOGGER = "type(%r, (logging.Logger,), {})"
+# Each setter, its arguments in the script, other arguments, and an expression that reads the setting.
+SETTERS = {
+    "dask.config.set": ("scheduler='sync'", "scheduler='threads'", "dask.config.get('scheduler', None)"),
+    "joblib.parallel_config": ("n_jobs=3", "n_jobs=2", "joblib.effective_n_jobs(None)"),
+    "logging.setLoggerClass": (LOGGER % "A", LOGGER % "B", "logging.getLoggerClass().__name__"),
+    "desk.tag": ("'a', 1", "'a', 2", "vars(desk.scope())"),
+    "desk.resize": ("30", "40", "desk.screen().width"),
+}
+
+
+def run(folder, module, before, call, initializer="pass", inside="pass", after=""):
+    (library := folder / "site-packages").mkdir()
+    (library / "desk.py").write_text(textwrap.dedent(LIBRARY))
+    text = f"""
+        import {module}, tasksprint
+        {before}
+        def start(): {initializer}
+        def look(_): return {call}
+        with tasksprint.Executor(2, initializer=start) as ex:
+            {inside}
+            list(ex.map(look, range(4)))
+        {after}
+    """
+    return script(folder, text, PYTHONPATH=str(library)).stderr
+
+
+def assert_names(stderr, setter):
+    assert stderr.count("Warning") == stderr.count(f"use of {setter} does not reach the workers") == 1, stderr
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("setter", SETTERS)
+def test_a_missing_setting_causes_one_warning(tmp_path, setter):
+    arguments, _, call = SETTERS[setter]
+    assert_names(run(tmp_path, setter.partition(".")[0], f"{setter}({arguments})", call), setter)
+
+
+@pytest.mark.parametrize("setter", SETTERS)
+def test_the_initializer_may_choose_another_value(tmp_path, setter):
+    arguments, others, call = SETTERS[setter]
+    assert run(tmp_path, setter.partition(".")[0], f"{setter}({arguments})", call, f"{setter}({others})") == ""
+
+
+@pytest.mark.warns
+def test_the_setter_may_be_in_a_function_and_a_call_may_use_its_name_for_something_else(tmp_path):
+    before = "def setup(): dask.config.set(a=1)\n        setup()"
+    assert_names(run(tmp_path, "dask", before, "set(__import__('dask').config.config)"), "dask.config.set")
+
+
+@pytest.mark.parametrize(
+    ("before", "call"),
+    [
+        pytest.param("desk.tag('a', 1)", "1", id="no call uses the library"),
+        pytest.param("desk.tag('a', 1)", "desk.tag('a', 2)", id="the call sets its own value"),
+        pytest.param("desk.resize(80)", "desk.screen().width", id="the value is the default"),
+        pytest.param("if not desk: desk.tag('a', 1)", "vars(desk.scope())", id="the line has not run"),
+        pytest.param("desk.show('a')", "desk.__name__", id="the call only creates a default"),
+        pytest.param("desk.Checker('a')", "desk.__name__", id="the call only fills a cache"),
+    ],
+)
+def test_there_is_no_warning_if_nothing_is_missing(tmp_path, before, call):
+    assert run(tmp_path, "desk", before, call) == ""
+
+
+def test_a_setter_below_the_executor_does_not_count(tmp_path):
+    assert run(tmp_path, "desk", "desk.show('a')", "desk.__name__", after="desk.resize(30)") == ""
+
+
+def test_making_the_executor_a_librarys_backend_causes_no_warning(tmp_path):
+    assert run(tmp_path, "dask", "", "dask.__name__", inside="dask.config.set(scheduler=ex)") == ""
