@@ -138,8 +138,9 @@ class ScriptCode:
         """
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
+            is_own = code.code in self.own_codes
             for each in (it for it in code.effects if it.action == ASSIGNS or it.path[-1] in _MOVING_METHODS):
-                is_chosen = code.code in self.own_codes or effects.uses_arguments(code.code, each)
+                is_chosen = is_own or effects.uses_arguments(code.code, each)
                 if is_chosen and not library_stores.intercepted(each, code):
                     found.update(_fields_assigned(code, each))
         return found
@@ -151,8 +152,8 @@ class ScriptCode:
         """Yield the effects above the lines that are running now, including those of the functions that they call."""
         lines, entered = {each.f_code: each.f_lineno for each in running_frames()}, set[CodeType]()
         for code in self._running():
-            above = [each for each in code.effects if each.lines.stop <= (lines.get(code.code) or sys.maxsize)]
-            yield from in_order(code, above, entered, self.reached)
+            line = lines.get(code.code) or sys.maxsize
+            yield from in_order(code, [it for it in code.effects if it.lines.stop <= line], entered, self.reached)
 
     def _called(self, limit: int) -> Iterator[Code]:
         return islice(called_from(self._running()), len(self.own_codes) + limit)

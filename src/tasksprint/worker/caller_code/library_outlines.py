@@ -24,7 +24,7 @@ def outline(start: Route) -> Outline:
     waiting: list[tuple[Route, Any]] = [((), value_at(start))]
     found, seen = Outline(), {id(layout.MISSING)}
     for route, value in islice(waiting, PARTS_MAX):
-        kind: type = type(value)
+        kind: Any = type(value)
         if (signature := layout.signature(value)).removeprefix("function ").startswith("tasksprint."):
             return {}
         if value is not layout.MISSING:
