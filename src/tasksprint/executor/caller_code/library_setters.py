@@ -16,11 +16,10 @@ from itertools import islice, takewhile
 from types import FunctionType, ModuleType
 
 from tasksprint.executor.caller_code.library_stores import COVERED, dropped_calls
-from tasksprint.worker.caller_code.import_state import value_at
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_instance, target
 from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.effects import ASSIGNS, COMPUTED_KEY, RESULT, Effect, Path
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import Route, value_at
 from tasksprint.worker.pickling.module_locations import is_library
 
 DEPTH_MAX, FUNCTIONS_MAX = 3, 30  # The limits for the functions that are read for one of the script's calls.

@@ -16,7 +16,7 @@ from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, TESTS
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import Route, value_at
 
 
 class FieldUsers:
@@ -40,14 +40,11 @@ class FieldUsers:
     def _owner(self, route: Route) -> Owner:
         module, records = str(route[0]), self.records
         if len(route) != 2:
-            return owners.of_object(self._value_at(route[:-1]))
+            return owners.of_object(value_at(route[:-1]))
         # After `from module import name`, two modules have the same value, here or in the script.
         items = {name: records[roots[0]].fields.get(route[1], graph.KEEP) for name, roots in records.roots.items()}
         same = (name for name, each in items.items() if each == items.get(module) != graph.KEEP)
         return *owners.of_global(module, route[1], self.code.modules), *same
-
-    def _value_at(self, route: Route) -> Any:
-        return layout.follow(sys.modules.get(str(route[0])), route[1:])
 
     def route_of(self, number: int) -> Route:
         root, steps = self.records.path(number)
@@ -58,7 +55,7 @@ class FieldUsers:
         name = effects.name_of(route[-1])
         for each in (it for it in self.functions_with(name) if name in it.code.co_names):
             # A module that is not imported yet may take a function from another.
-            is_unknown = each.scope["__name__"] not in sys.modules and callable(self._value_at(route))
+            is_unknown = each.scope["__name__"] not in sys.modules and callable(value_at(route))
             if is_unknown or self.is_meant(route, owners.mentions(each, {name})):
                 yield each
 

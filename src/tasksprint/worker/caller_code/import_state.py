@@ -15,7 +15,7 @@ from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker import settings
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.by_value import small_pickle
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import Route, value_at
 
 
 class ImportState:
@@ -48,10 +48,6 @@ class ImportState:
     def _apply_settings(self, module: str) -> None:
         with suppress(Exception):
             settings.write(module, pickle.loads(self._settings[module]))
-
-
-def value_at(route: Route) -> object:
-    return layout.follow(sys.modules.get(str(route[0])), route[1:])
 
 
 def _pickled(value: object) -> bytes:

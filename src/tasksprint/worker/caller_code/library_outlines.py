@@ -8,10 +8,9 @@ from itertools import islice
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.caller_code.import_state import value_at
 from tasksprint.worker.caller_code.object_graph import fingerprint
 from tasksprint.worker.pickling import by_value, layout, notices, transient
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import Route, value_at
 
 PARTS_MAX = 1_000
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -37,5 +36,5 @@ class MissingRows:
     def _waiting(self) -> Iterator[tuple[int, object, Any]]:
         """Yield the record and the module of each database that is still to be compared, and this worker's object."""
         for number in self._users.records.hints.rows.keys() - self._compared:
-            module, *steps = self._users.route_of(number)
-            yield number, module, layout.follow(sys.modules.get(str(module)), steps)
+            route = self._users.route_of(number)
+            yield number, route[0], layout.value_at(route)

@@ -31,7 +31,7 @@ from pathlib import PurePath
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.import_state import ImportState, value_at
+from tasksprint.worker.caller_code.import_state import ImportState
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records, fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
@@ -46,7 +46,7 @@ from tasksprint.worker.caller_code.related_values import (
 )
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
-from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.worker.pickling.layout import Route, Step, value_at
 from tasksprint.worker.settings import command_line_values
 
 # It returns the variables of this process without those that the Executor sets, and whether the script is local.

@@ -395,6 +395,11 @@ def follow(value: Any, route: Iterable[Step]) -> Any:
     return value
 
 
+def value_at(route: Route) -> Any:
+    """Like `follow`, for a route that starts with the name of a module."""
+    return follow(sys.modules.get(str(route[0])), route[1:])
+
+
 def path_to(root: Any, part: Any) -> str:
     """Return an expression such as `.pool['a']`. It ends early at a callable, whose inside the user has not named."""
     for route, _, value in islice(walk(root), SEARCHED_OBJECTS):
