@@ -277,3 +277,16 @@ def test_a_late_import_that_undoes_a_setup_causes_one_warning(tmp_path, in_initi
     done = import_late(tmp_path, ".", in_initializer, in_script, call)
     assert done.stdout == f"{output}\n"
     assert done.stderr.count("Warning") == done.stderr.count("has imported lab after a worker had changed it") == 1
+
+
+def test_a_late_import_of_a_module_that_the_initializer_does_not_use_is_quiet(tmp_path):
+    (tmp_path / "lab.py").write_text(LATE)
+    text = """
+        import tasksprint
+        def look(): import lab; lab.load()
+        with tasksprint.Executor(1, initializer=lambda: None) as ex:
+            ex.submit(look).result()
+            import lab
+            ex.submit(look).result()
+    """
+    assert script(tmp_path, text).stderr == ""

@@ -6,7 +6,12 @@ import pytest
 from tests.cluster.running import script
 
 LIBRARY = """
-import contextvars
+import contextvars, logging, sys
+log, _state = logging.getLogger("desk"), {}
+class add_log:  # As in logzero.
+    def __init__(self, name): log.addHandler(logging.FileHandler(name))
+class colorize:  # As in colorama.
+    def __init__(self, color): _state["output"] = color, sys.stdout
 class Scope:
     def __init__(self): self._tags = {}
     def add(self, key, value): self._tags[key] = value
@@ -91,6 +96,9 @@ def test_the_setter_may_be_in_a_function_and_a_call_may_use_its_name_for_somethi
         pytest.param("if not desk: desk.tag('a', 1)", "vars(desk.scope())", id="the line has not run"),
         pytest.param("desk.show('a')", "desk.__name__", id="the call only creates a default"),
         pytest.param("desk.Checker('a')", "desk.__name__", id="the call only fills a cache"),
+        pytest.param("desk.add_log('a.log')", "desk.log.error('a')", id="the script handles the records"),
+        pytest.param("desk.colorize('red')", "desk.__name__", id="the state holds a stream"),
+        pytest.param("import mimetypes; mimetypes.init()", "mimetypes.guess_type('a')", id="nothing is registered"),
     ],
 )
 def test_there_is_no_warning_if_nothing_is_missing(tmp_path, before, call):
@@ -103,3 +111,27 @@ def test_a_setter_below_the_executor_does_not_count(tmp_path):
 
 def test_making_the_executor_a_librarys_backend_causes_no_warning(tmp_path):
     assert run(tmp_path, "dask", "", "dask.__name__", inside="dask.config.set(scheduler=ex)") == ""
+
+
+def test_a_library_that_submits_the_calls_has_applied_its_settings(tmp_path):
+    inside = "dask.delayed(abs)(1).compute(scheduler=ex)"
+    assert run(tmp_path, "dask", "dask.config.set(a=1)", "1", inside=inside) == ""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("line", ["import desk as it; it.tag('a', 1)", "from desk import tag as it; it('a', 1)"])
+def test_the_warning_has_the_librarys_own_names(tmp_path, line):
+    assert_names(run(tmp_path, "desk", line, "desk.__name__"), "desk.tag")
+
+
+def test_a_registered_class_is_not_imported_until_a_call_needs_it(tmp_path):
+    (tmp_path / "lab.py").write_text("class Amount: ...")
+    text = """
+        import lab, numbers, sys, tasksprint
+        numbers.Real.register(lab.Amount)
+        def is_real(): import lab; return issubclass(lab.Amount, numbers.Real)
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: numbers and "lab" in vars(sys)["modules"]).result(), ex.submit(is_real).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("False True\n", "")

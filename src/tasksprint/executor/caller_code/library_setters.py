@@ -1,12 +1,14 @@
 """Finds the state that the script has configured deep inside a library, as with `dask.config.set(...)`.
 
 That state is not sent, because it may be valid only in the script's process, like the address of a scheduler. A worker
-compares it with its own, and warns (`worker.caller_code.library_outlines`).
+compares it with its own, and warns (`worker.caller_code.library_outlines`). It repeats only the registrations with
+abstract classes.
 """
 
 from __future__ import annotations
 
 import sys
+from abc import ABCMeta
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -16,7 +18,9 @@ from itertools import islice, takewhile
 from types import FunctionType, ModuleType
 
 from tasksprint.executor.caller_code.library_stores import COVERED, dropped_calls
-from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_instance, target
+from tasksprint.executor.caller_code.script_code import running_frames
+from tasksprint.worker.caller_code.library_outlines import Outline, outline
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_instance, is_user_scope, target
 from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.effects import ASSIGNS, COMPUTED_KEY, RESULT, Effect, Path
 from tasksprint.worker.pickling.layout import Route, value_at
@@ -25,8 +29,8 @@ from tasksprint.worker.pickling.module_locations import is_library
 DEPTH_MAX, FUNCTIONS_MAX = 3, 30  # The limits for the functions that are read for one of the script's calls.
 
 
-def configured_by(calls: Iterable[tuple[Code, Effect]]) -> dict[Route, str]:
-    """Return where the calls of libraries' functions and classes store their arguments, with the name of the call."""
+def configured_by(calls: Iterable[tuple[Code, Effect]]) -> dict[Route, tuple[str, Outline]]:
+    """Return where the calls of libraries' functions and classes store their arguments. See `Hints.configured`."""
     found, seen = dict[Route, str](), set[object]()
     for code, call in (each for each in calls if each[1].action == effects.DROPS):
         with suppress(Exception):  # A proxy may raise anything when it is inspected.
@@ -34,9 +38,29 @@ def configured_by(calls: Iterable[tuple[Code, Effect]]) -> dict[Route, str]:
             if callee and callee.code.code not in seen and not is_instance(code.objects_on(call.path)[-2]):
                 seen.add(callee.code.code)
                 stores = (it for each in islice(callee.with_callees(), FUNCTIONS_MAX) for it in each.stores())
-                found = dict.fromkeys(stores, ".".join(call.path)) | found
+                found = dict.fromkeys(stores, _full_name(call.path, code, callee.code)) | found
     found.pop(("logging", "_logRecordFactory"), None)  # The script applies it to the records that it receives.
-    return found
+    # A library that submits the calls, as Dask does, has already applied its settings to them.
+    inner = takewhile(lambda frame: not is_user_scope(frame.f_globals), running_frames())
+    submitters = {_package(frame.f_globals.get("__name__")) for frame in inner}
+    return {it: (name, outline(it)) for it, name in found.items() if _package(it[0]) not in submitters}
+
+
+def virtual_subclasses(calls: Iterable[tuple[Code, Effect]]) -> list[tuple[Route, Route]]:
+    """Return the libraries' abstract classes on which `register` is called, each with each class that it has got."""
+    named = (code.objects_on(call.path)[-2:] for code, call in calls if call.path[-1] == ABCMeta.register.__name__)
+    bases = {base: None for base, called in named if called is ABCMeta.register and is_library(base.__module__)}
+    return [(_route_to(base), _route_to(each)) for base in bases for each in layout.registered_with(base)]
+
+
+def _route_to(kind: type) -> Route:
+    return kind.__module__, *kind.__qualname__.split(".")
+
+
+def _full_name(path: Path, caller: Code, callee: Code) -> str:
+    if type(first := caller.value_of(path[:1])) is ModuleType:
+        return ".".join([first.__name__, *path[1:]])
+    return ".".join([_package(callee.scope["__name__"]), first.__name__, *path[1:]])
 
 
 @dataclass

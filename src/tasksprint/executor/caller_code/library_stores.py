@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from abc import ABCMeta
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -15,8 +14,8 @@ from tasksprint.executor.pickling.library_objects import Place, alias_of, name_o
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import fields_of, has_identity, is_atom, is_open, is_proxy, library_name
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
+from tasksprint.worker.pickling.layout import has_identity, is_atom, is_open, is_proxy, library_name
+from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
@@ -32,24 +31,12 @@ def registries_of(top: str) -> list[Place]:
     return [Place(top, "", name, True) for name in sorted(REGISTRY_DICTS.get(top, ()))]
 
 
-def virtual_subclasses(call: Effect, code: Code) -> list[Place]:
-    """Return what a call like `numbers.Real.register(Decimal)` adds to a library's abstract class."""
-    *_, base, called = code.objects_on(call.path)
-    if called is not ABCMeta.register or not is_library(base.__module__):
-        return []
-    # Libraries register classes too, and a worker must not import those. The argument may be a loop variable.
-    given, names = [code.value_of(each) for each in call.arguments], code.code.co_names
-    registered = ((str(step), it) for step, it in fields_of(base).items() if step not in vars(base))
-    own = (step for step, it in registered if it in given or it.__name__ in names or it.__module__ in SCRIPT_NAMES)
-    return [Place(*name_of(base), step, True) for step in own]
-
-
 def is_unseen(call: Effect, function: Any, top: str) -> bool:
     """Return whether a call of a function of the library `top` changes something that cannot be compared."""
     if not call.is_for_effect or top in COVERED:
         return False
     if top in sys.stdlib_module_names:
-        return top in REGISTRIES - {"builtins"}
+        return top in REGISTRIES - {"builtins"} and bool(call.arguments)
     # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
     has_constants = bool(call.arguments) and all(isinstance(each[0], tuple) for each in call.arguments)
     return has_constants and type(function) is not FunctionType

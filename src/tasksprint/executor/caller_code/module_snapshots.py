@@ -45,7 +45,7 @@ class ModuleSnapshots:
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
         self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
-        self.configured = Hints().configured
+        self.configured, self.virtual_subclasses = Hints().configured, Hints().virtual_subclasses
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -120,7 +120,7 @@ class ModuleSnapshots:
 
     def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:
         """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to."""
-        if not (self._base or self.configured):
+        if not (self._base or self.configured or self.virtual_subclasses):
             return b"", {}
         records = {number: each.record for number, each in self._base.items()}
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
@@ -159,6 +159,7 @@ class ModuleSnapshots:
             receivers={number: each.receivers for number, each in self._base.items() if each.receivers},
             imports_late=script.imports_late(),
             configured=self.configured,
+            virtual_subclasses=self.virtual_subclasses,
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

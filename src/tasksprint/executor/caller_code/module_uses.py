@@ -50,9 +50,8 @@ class ModuleUses:
         with suppress(Exception):  # A proxy may raise anything when it is inspected.
             value = code.value_of(effect.path[:1])
             self._follow(effect, code.scope.get(effect.path[0]) if value is None else value)
-            if effect.is_for_effect:
-                self.places.update(dict.fromkeys(library_stores.arguments_stored(effect, code)))
-                self.places.update(dict.fromkeys(library_stores.virtual_subclasses(effect, code)))
+            stored = library_stores.arguments_stored(effect, code) if effect.is_for_effect else ()
+            self.places.update(dict.fromkeys(stored))
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Follow the path of an effect, whose variable has this value."""

@@ -19,7 +19,6 @@ from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, START, Imports, install
-from tasksprint.worker.caller_code.library_outlines import outline
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -55,8 +54,8 @@ class ScriptImports:
             has_new_code |= is_growing
         if self.sends_settings:
             if self._seen[0] is None:
-                calls = library_setters.configured_by(snapshots.script.past_effects())
-                snapshots.configured = {route: (call, it) for route, call in calls.items() if (it := outline(route))}
+                snapshots.configured = library_setters.configured_by(past := list(snapshots.script.past_effects()))
+                snapshots.virtual_subclasses = library_setters.virtual_subclasses(past)
             # Later assignments are left out, because a running worker cannot tell them from the initializer's.
             paths = snapshots.script.uses.intercepted if self._seen[0] is None else {}
             libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())

@@ -11,6 +11,7 @@ import gc
 import os
 import pickle
 import sys
+from abc import ABCMeta
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from importlib import import_module
@@ -30,6 +31,7 @@ from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.changed_settings import ChangedSettings
 from tasksprint.worker.pickling import notices
+from tasksprint.worker.pickling.layout import value_at
 from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
@@ -95,10 +97,10 @@ class ImportedModules:
         self._hook.install()
 
     def _is_watched(self, name: str) -> bool:
-        imports, roots = self.imports, self._records.roots
+        imports, roots, hints = self.imports, self._records.roots, self._records.hints
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        has_work = bool(imports.repeated or roots or self._records.hints.configured or self.loggers.is_guarding)
-        return is_listed or (has_work and not self._is_inside_import())
+        has_work = bool(imports.repeated or roots or hints.configured or hints.virtual_subclasses)
+        return is_listed or ((has_work or self.loggers.is_guarding) and not self._is_inside_import())
 
     def _is_ready(self, name: str) -> bool:
         """Return whether a module's code has run. Its import counts as complete only after `_importing` ends."""
@@ -148,6 +150,7 @@ class ImportedModules:
 
     def catch_up(self, just_imported: str = "") -> None:
         """Do the work for all modules that have been imported since the last time."""
+        self._register_subclasses()
         if len(sys.modules) == self._module_count or self._user_imports:
             return
         if self._is_inside_import(just_imported):  # This is called again when that import ends.
@@ -172,6 +175,13 @@ class ImportedModules:
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
 
+    def _register_subclasses(self) -> None:
+        """Register the classes that this worker has. Loading the others could run code that no call needs."""
+        for routes in self._records.hints.virtual_subclasses:
+            base, kind = map(value_at, routes)
+            if issubclass(type(base), ABCMeta) and issubclass(type(kind), type):
+                ABCMeta.register(base, kind)
+
     @contextmanager
     def initializing(self) -> Iterator[None]:
         """Run the initializer in the block. See `ModuleState.initializing`."""
@@ -182,6 +192,7 @@ class ImportedModules:
 
     def after_initializer(self, initializer: object) -> None:
         self._state.after_initializer(initializer)
+        self._own_values.initialized = set(sys.modules)
         self._configuration.end_initializer()
 
     @contextmanager

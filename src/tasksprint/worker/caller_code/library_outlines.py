@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from itertools import islice
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -19,20 +21,36 @@ _WHOLE = fingerprint(ascii(()))  # The key of the object itself.
 
 
 def outline(start: Route) -> Outline:
-    """Describe a part of a library without pickling it. It has no outline if it directs the library's work to us."""
-    waiting: list[tuple[Route, Any]] = [((), value_at(start))]
+    """Describe a part of a library without pickling it.
+
+    The outline is empty for a part that suits only one process, because it holds a stream or an Executor, and for one
+    inside a handle such as a logger.
+    """
+    with suppress(Exception):  # Another thread may be changing it, and a mere warning must not fail a call.
+        if not any(_is_handle(value_at(start[:end])) for end in range(2, len(start))):
+            return _outline_of(value_at(start))
+    return {}
+
+
+def _outline_of(whole: object) -> Outline:
+    waiting: list[tuple[Route, Any]] = [((), whole)]
     found, seen = Outline(), {id(layout.MISSING)}
     for route, value in islice(waiting, PARTS_MAX):
-        kind: Any = type(value)
-        if (signature := layout.signature(value)).removeprefix("function ").startswith("tasksprint."):
+        kind, signature = type(value), layout.signature(value)
+        if issubclass(kind, io.IOBase) or signature.removeprefix("function ").startswith("tasksprint."):
             return {}
         if value is not layout.MISSING:
             found[fingerprint(ascii(route))] = fingerprint(ascii(value) if layout.is_atom(value) else signature)
         if not (id(value) in seen or layout.is_atom(value) or issubclass(kind, (ModuleType, *by_value.NAMED))):
             seen.add(id(value))
-            fields = {} if transient.is_handle(kind) and kind is not threading.local else layout.fields_of(value)
+            fields = {} if _is_handle(value) else layout.fields_of(value)
             waiting += (((*route, step), each) for step, each in islice(fields.items(), PARTS_MAX))
     return found
+
+
+def _is_handle(value: object) -> bool:
+    kind: Any = type(value)
+    return transient.is_handle(kind) and not issubclass(kind, threading.local)
 
 
 class _Difference(NamedTuple):

@@ -149,6 +149,7 @@ class Hints(NamedTuple):
     imports_late: bool = True  # Whether its own code may import a user module after the workers have started.
     # The parts of libraries that it has configured, each with the function that it has called and its `outline`.
     configured: Mapping[Route, tuple[str, dict[int, int]]] = {}
+    virtual_subclasses: Sequence[tuple[Route, Route]] = ()  # A library's abstract class, and one registered with it.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -68,6 +68,7 @@ class OwnValues:
         self._process_data: Any = None
         self._assigned_early: dict[str, list[Route]] = {}  # The fields that were set before each module's import.
         self.in_use: set[str] = set()  # This worker had these modules before the script sent their state.
+        self.initialized: set[str] = set()  # It had these at the end of its initializer.
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -139,7 +140,7 @@ class OwnValues:
         keep a cache that belongs to the worker's earlier settings.
         """
         hints = self.records.hints
-        if hints.imports_late and not hints.of_initializer:
+        if hints.imports_late and field.route[0] not in self.initialized:
             return False
         fresh = _field(self._imported(None), field.route, field.step)
         is_changed_here = fingerprint(field.other) == fresh != fingerprint(field.own)

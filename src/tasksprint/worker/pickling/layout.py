@@ -198,8 +198,7 @@ def fields_of(value: Any) -> dict[Step, Any]:
         return dict(enumerate(chain.from_iterable(value.items())))
     found: dict[Step, Any] = dict(own_dict(value))
     if issubclass(kind, ABCMeta):
-        registered = filter(None, (each() for each in abc._get_dump(value)[0]))  # type: ignore[attr-defined]
-        found |= {_REGISTERED + signature(each): each for each in sorted(registered, key=signature)}
+        found |= {_REGISTERED + signature(each): each for each in registered_with(value)}
     if issubclass(kind, type) and (constructor := _generated_constructor(found)):
         defaults = {**_positional_defaults(constructor), **(constructor.__kwdefaults__ or {})}.items()
         # The marker of a `default_factory` belongs to `dataclasses`, and not to the first module that has it.
@@ -225,6 +224,12 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif kind is partial:
         found.update(enumerate([value.func, value.args, value.keywords]))
     return found
+
+
+def registered_with(base: type) -> list[type]:
+    """Return the virtual subclasses of an abstract class."""
+    references = abc._get_dump(base)[0]  # type: ignore[attr-defined]
+    return sorted(filter(None, (each() for each in references)), key=signature)
 
 
 def _generated_constructor(attributes: Mapping[Any, Any]) -> FunctionType | None:
