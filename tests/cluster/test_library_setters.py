@@ -3,6 +3,7 @@
 import textwrap
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 LIBRARY = """
@@ -49,7 +50,7 @@ SETTERS = {
 
 
 def run(folder, module, before, call, initializer="pass", inside="pass", after=""):
-    (library := folder / "site-packages").mkdir()
+    (library := folder / "site-packages").mkdir(exist_ok=True)
     (library / "desk.py").write_text(textwrap.dedent(LIBRARY))
     text = f"""
         import {module}, tasksprint
@@ -135,3 +136,31 @@ def test_a_registered_class_is_not_imported_until_a_call_needs_it(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("False True\n", "")
+
+
+@pytest.mark.warns
+def test_a_machine_that_sees_none_of_the_files_registers_and_warns_too(tmp_path):
+    for name in ("project", "cluster"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "project/lab.py").write_text("class Amount: ...")
+    text = """
+        import dask, lab, numbers, sys, tasksprint
+        numbers.Real.register(lab.Amount)
+        dask.config.set(a=1)
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(lambda: dask and issubclass(lab.Amount, numbers.Real)).result())
+    """
+    with isolated_cluster(tmp_path / "cluster", clients=1) as cluster:
+        done = script(tmp_path / "project", text, cluster.address, **cluster.variables)
+    assert done.stdout == "True\n"
+    assert_names(done.stderr, "dask.config.set")
+
+
+@pytest.mark.warns
+def test_a_function_whose_variables_are_all_assigned_to_each_other_is_read_to_its_end(tmp_path):
+    swaps = "; ".join(f"v{one} = v{other}" for one in range(16) for other in range(16))
+    start = " = ".join(f"v{each}" for each in range(16))
+    (tmp_path / "site-packages").mkdir()
+    library = f"_all = {{}}\nclass keep:\n def __init__(self, value): {start} = _all; {swaps}; v0['a'] = value"
+    (tmp_path / "site-packages/mixer.py").write_text(library)
+    assert_names(run(tmp_path, "mixer", "mixer.keep(1)", "mixer.__name__"), "mixer.keep")

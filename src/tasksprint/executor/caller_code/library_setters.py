@@ -106,17 +106,21 @@ class _Function:
         given = by_parameter(callee.code, receivers + list(map(self.routes, call.arguments)), call.keywords)
         return _Function(callee, given, self.depth + 1)
 
-    def routes(self, path: Path, expanded: frozenset[str] = frozenset()) -> list[Route]:
-        """Return the parts of libraries that a path may lead to. A route ends before a computed key."""
-        code, variable = self.code, path[0] if path else None
+    def routes(self, path: Path, seen: set[object] | None = None) -> list[Route]:
+        """Return the parts of libraries that a path may lead to. A route ends before a computed key.
+
+        The variables in `seen` are not followed again, because the number of ways to them can grow exponentially.
+        """
+        code, variable, seen = self.code, path[0] if path else None, seen or set()
         if RESULT in path:
             at = len(path) - 1 - path[::-1].index(RESULT)
-            starts, steps = self._results(path[:at], expanded), path[at + 1 :]
+            starts, steps = self._results(path[:at], seen), path[at + 1 :]
         elif path and type(module := code.value_of(path[:1])) is ModuleType:
             starts, steps = [(module.__name__,)], path[1:]
         elif variable in code.local_variables:
-            values = () if variable in expanded else sorted(code.stores.get((variable,), ()), key=str)
-            starts = [it for each in values if each for it in self.routes(each[0], expanded | {variable})]
+            values = () if variable in seen else sorted(code.stores.get((variable,), ()), key=str)
+            seen.add(variable)
+            starts = [it for each in values if each for it in self.routes(each[0], seen)]
             starts, steps = [*self.given.get(variable, ()), *starts], path[1:]
         else:
             starts, steps = [(code.scope["__name__"],)] if variable in code.scope else [], path
@@ -124,10 +128,10 @@ class _Function:
             starts = [_extended(each, step) for each in starts]
         return [each for each in dict.fromkeys(starts) if _is_compared(each[0])]
 
-    def _results(self, called: Path, expanded: frozenset[str]) -> list[Route]:
+    def _results(self, called: Path, seen: set[object]) -> list[Route]:
         """Return the parts of libraries that a call of a getter may return."""
         if type(self.code.objects_on(called)[-2]) is ContextVar:
-            return [(*each, layout.CONTENTS) for each in self.routes(called[:-1], expanded)]
+            return [(*each, layout.CONTENTS) for each in self.routes(called[:-1], seen)]
         callee = self.code.callee(Effect(effects.CALLS, called, range(0))) if self.depth <= DEPTH_MAX else None
         if callee is None or callee.code.co_argcount > len(callee.bound):
             return []
