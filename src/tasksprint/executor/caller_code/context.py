@@ -172,7 +172,7 @@ class Contexts:
     def _send(self, setup: Setup) -> SentContext:
         owner, imports, (path, authkey) = self._owner, self.imports, self._local
         packed = [*([] if owner.is_local else imports.packed(self._store)), *self._files]
-        snapshot, given = imports.snapshots.snapshot(imports.modules.pinned)
+        snapshot, given = imports.snapshots.snapshot(imports.modules.pinned, imports.hints)
         chunks = archives.embed(snapshot) if owner.is_temporary else self._store(snapshot)
         reports_draws = self._preparation.reports_draws
         described = imports.described(chunks, reports_draws=reports_draws, has_loggers=bool(setup.loggers))

@@ -23,7 +23,6 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
-from tasksprint.worker.caller_code.subclass_lists import Name
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, bytecode, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
@@ -44,8 +43,6 @@ class ModuleSnapshots:
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
-        self.subclasses: dict[Name, list[Name]] = {}  # See `Hints.subclasses`.
-        self.configured, self.virtual_subclasses = Hints().configured, Hints().virtual_subclasses
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -118,9 +115,12 @@ class ModuleSnapshots:
         if self._extend(roots, are_imported=True):
             self._publish()
 
-    def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:
-        """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to."""
-        if not (self._base or self.configured or self.virtual_subclasses):
+    def snapshot(self, modules: Mapping[str, Module], known: Hints) -> tuple[bytes, dict[int, Shared]]:
+        """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to.
+
+        `known` has the hints that do not depend on the records.
+        """
+        if not (self._base or known.configured or known.virtual_subclasses):
             return b"", {}
         records = {number: each.record for number, each in self._base.items()}
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
@@ -154,12 +154,12 @@ class ModuleSnapshots:
             of_initializer=self._of_initializer,
             seeded=script.seeded_modules(),
             empty_caches={it for it, each in cached if each.__module__ in modules and not each.cache_info().currsize},
-            subclasses=self.subclasses,
+            subclasses=known.subclasses,
             early_classes=self._early_classes,
             receivers={number: each.receivers for number, each in self._base.items() if each.receivers},
             imports_late=script.imports_late(),
-            configured=self.configured,
-            virtual_subclasses=self.virtual_subclasses,
+            configured=known.configured,
+            virtual_subclasses=known.virtual_subclasses,
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

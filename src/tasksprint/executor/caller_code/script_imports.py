@@ -19,6 +19,7 @@ from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import FIRST, KEPT, PACKAGES, START, Imports, install
+from tasksprint.worker.caller_code.object_graph import Hints
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -32,6 +33,7 @@ class ScriptImports:
     def __init__(self, owner: Owner | None) -> None:
         self.modules, self.snapshots = UserModules(), ModuleSnapshots(owner)
         self.sends_settings = owner is not None  # Whether the workers get the settings of libraries.
+        self.hints = Hints()  # See `ModuleSnapshots.snapshot`.
         self._repeated: dict[str, set[str]] = {}
         self._settings: dict[str, bytes] = {}
         self._archives: dict[str, tuple[Any, Archive]] = {}  # By package, with its paths and its modules' versions.
@@ -47,15 +49,16 @@ class ScriptImports:
         while is_growing:
             snapshots.include(modules.pinned, generation=1 + modules.reloads)
             self._repeated = repeated_imports(snapshots.script, modules)
-            snapshots.subclasses = modules.subclasses(snapshots.script.in_functions)
-            homes = {home for each in snapshots.subclasses.values() for home, _ in each}.intersection(sys.modules)
+            self.hints = self.hints._replace(subclasses=modules.subclasses(snapshots.script.in_functions))
+            homes = {home for each in self.hints.subclasses.values() for home, _ in each}.intersection(sys.modules)
             extending = filter(may_be_user_module, [*self._repeated, *homes])
             is_growing = modules.update({*snapshots.changes.modules, *snapshots.script.changed_modules(), *extending})
             has_new_code |= is_growing
         if self.sends_settings:
             if self._seen[0] is None:
-                snapshots.configured = library_setters.configured_by(past := list(snapshots.script.past_effects()))
-                snapshots.virtual_subclasses = library_setters.virtual_subclasses(past)
+                past = list(snapshots.script.past_effects())
+                configured, registered = library_setters.configured_by(past), library_setters.virtual_subclasses(past)
+                self.hints = self.hints._replace(configured=configured, virtual_subclasses=registered)
             # Later assignments are left out, because a running worker cannot tell them from the initializer's.
             paths = snapshots.script.uses.intercepted if self._seen[0] is None else {}
             libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())
@@ -105,7 +108,7 @@ class ScriptImports:
 def standalone_source(modules: set[str]) -> str:
     """Return Python source that makes the given user modules importable in the programs of another job."""
     (imports := ScriptImports(None)).update(modules)
-    snapshot, _ = imports.snapshots.snapshot(imports.modules.pinned)
+    snapshot, _ = imports.snapshots.snapshot(imports.modules.pinned, imports.hints)
     described = imports.described(archives.embed(snapshot), reports_draws=False)
     arguments = imports.modules.pinned, imports.packed(archives.embed, STANDALONE_PACKAGE_BYTES), described
     text = base64.b64encode(zlib.compress(pickle.dumps(arguments), 1))
