@@ -14,7 +14,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cached_property
+from pathlib import PurePath
 from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
@@ -23,6 +23,7 @@ from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.executor.pickling.library_objects import Place, alias_of, place_of
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.resolved_paths import is_user_scope
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.unsent_receivers import files_in, receivers_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
@@ -32,10 +33,8 @@ from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
-_DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 _REFERENCE = "reference"
 _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
-_NAMES = ("__name__", "__qualname__", "__module__")
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
 
@@ -55,8 +54,9 @@ class NumberedObject:
 
     @property
     def hides_parts(self) -> bool:
-        """Whether its parts are a library's internal state."""
-        return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value))
+        """Whether its parts are the internal state of a library, or of a method and its decorators."""
+        is_of_library = self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value)
+        return self.is_internal or is_of_library or type(self.value) in layout.DESCRIPTORS
 
 
 @dataclass(slots=True)
@@ -248,23 +248,31 @@ class ModuleObjects:
             module = sys.modules.get(str(home))
             is_in_module = module is not None and vars(module) is value.__globals__
             return graph.FUNCTION if is_in_module and (home not in SCRIPT_NAMES or self._has_script) else graph.LEAF
-        return graph.LEAF if home in SCRIPT_NAMES or not by_value.is_importable(value) else graph.NAMED
+        is_named = home not in SCRIPT_NAMES and by_value.is_importable(value) and not self._is_added_cache(value)
+        return graph.NAMED if is_named else graph.LEAF
+
+    def _is_added_cache(self, value: Any) -> bool:
+        """Return whether a cached function is not the one of its name in a worker, as after `m.f = cache(m.f)`."""
+        if not _is_users_cache(value):
+            return False
+        holder, _, name = getattr(value, "__qualname__", "").rpartition(".")
+        return Place(value.__module__, holder, name) in self.script.uses.assigned and not _has_one_result(value)
 
     def _fields(self, number: int) -> dict[Step, Any]:
         node = self.nodes[number]
         value = node.value
-        if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
+        holder = self.nodes.get(node.parent)
+        if node.kind == graph.LEAF and self._is_added_cache(value):
+            found: dict[Step, Any] = {"__wrapped__": value.__wrapped__}
+        elif node.kind == graph.LEAF and holder and holder.kind == graph.NAMED:
+            # The pickle of a method refers to these records, so its functions keep the globals of their module.
+            found = {step: it for step, it in layout.functions_in(value).items() if type(it) is FunctionType}
+        elif node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
-        if node.kind == graph.NAMED and _has_run(value) and value.__name__ in self.script.mentioned:
-            # The script may have changed the result, as in `get_settings().rate = 2`.
-            code = getattr(value.__wrapped__, "__code__", None)
-            if code is not None and not (code.co_argcount or code.co_kwonlyargcount or code.co_freevars):
-                result = value()
-                if layout.is_open(type(result)):
-                    return {layout.CONTENTS: [self._number(result, number, layout.CONTENTS)]}
-        if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
-            return {}
-        found = layout.fields_of(value)
+        elif node.kind != graph.NAMED or (isinstance(value, type) and may_be_user_module(value.__module__)):
+            found = layout.fields_of(value)
+        else:
+            found = self._state_of_cache(value) if _is_users_cache(value) else {}
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
             found = {step: each for step, each in found.items() if step in self.script.mentioned and step not in flags}
@@ -274,8 +282,11 @@ class ModuleObjects:
         elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
         elif node.kind == graph.FUNCTION and _is_plain_def(value):
-            found = {step: each for step, each in found.items() if each is not None and step not in _NAMES}
-        is_namespace = node.kind in (graph.ROOT, graph.NAMED) and node.place is None
+            usual = {"__defaults__": None, "__kwdefaults__": None, "__name__": value.__code__.co_name}
+            implied = ["__qualname__", "__module__", *(name for name in usual if found[name] == usual[name])]
+            found = {step: each for step, each in found.items() if step not in implied}
+        is_class = node.kind == graph.NAMED and isinstance(value, type) and bool(found)
+        is_namespace = is_class or (node.kind == graph.ROOT and node.place is None)
         items: dict[Step, Any] = {}
         for step, each in found.items():
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
@@ -283,9 +294,19 @@ class ModuleObjects:
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
-        if node.kind == graph.NAMED and value.__name__ != value.__qualname__.rpartition(".")[2]:
+        if is_class and value.__name__ != value.__qualname__.rpartition(".")[2]:
             items["__name__"] = value.__name__
         return items
+
+    def _state_of_cache(self, cached: Any) -> dict[Step, Any]:
+        names = vars(cached).keys() & self.script.written if id(cached) in self.script.uses.written_into else ()
+        found: dict[Step, Any] = {name: vars(cached)[name] for name in sorted(names)}
+        if type(cached.__wrapped__) is FunctionType and _has_constant_defaults(cached.__wrapped__):
+            found["__wrapped__"] = cached.__wrapped__
+        # The script may have changed the result, as in `get_settings().rate = 2`.
+        if _has_one_result(cached) and cached.__name__ in self.script.mentioned and layout.is_open(type(cached())):
+            found[layout.CONTENTS] = cached()
+        return found
 
     def describe(self, number: int) -> Described:
         """Describe an object as it is now."""
@@ -360,7 +381,8 @@ class ModuleObjects:
             found.parts += [] if part is None else [part]
             return part
 
-        value = self.nodes[number].value
+        if self._is_added_cache(value := self.nodes[number].value):
+            value = by_value.Call(by_value.cached, value.__wrapped__, value.cache_parameters())
         try:
             digest, found.pickled = trial_copies.dumps(value, number_of)
         except Exception as error:
@@ -396,10 +418,18 @@ def _marshalled(code: CodeType) -> bytes:
         return marshal.dumps(code)
 
 
+def _is_users_cache(value: Any) -> bool:
+    return type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
+
+
 def _has_run(value: Any) -> bool:
-    """Return whether the value is a cached function of a user module that has a result."""
-    is_cached = type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
-    return is_cached and value.cache_info().currsize > 0
+    return _is_users_cache(value) and value.cache_info().currsize > 0
+
+
+def _has_one_result(cached: Any) -> bool:
+    code = getattr(cached.__wrapped__, "__code__", None)
+    has_inputs = code is None or code.co_argcount or code.co_kwonlyargcount or code.co_freevars
+    return _has_run(cached) and not has_inputs
 
 
 def _is_defined_at_top(value: Any) -> bool:
@@ -441,7 +471,7 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
     if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON:
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
-        return True
+        return not is_assigned
     if _is_pool(kind):  # Calls cannot use the script's processes or threads.
         return True
     with suppress(ValueError):  # A file may have been detached.
@@ -451,16 +481,34 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {home[0]}.{name}"
         return is_submodule or not name.isidentifier()
     is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
-    if not (is_reserved or kind in _DESCRIPTORS):
+    if not (is_reserved or kind in layout.DESCRIPTORS):
         return False
-    inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
-    if type(inner) is not FunctionType:
-        return not is_assigned and (hasattr(kind, "__get__") or not _is_set_by_user(holder, name, script_code))
-    # A method is state only if the user has replaced it.
-    if (origin := inner.__globals__.get("__name__", "")) != holder.__module__:
-        return not (is_assigned or origin in SCRIPT_NAMES or (origin in sys.modules and not is_library(origin)))
-    is_in_place = inner.__code__.co_qualname == f"{holder.__qualname__}.{name}"
-    return is_in_place or not (is_assigned or (inner is value and _is_plain_def(inner)))
+    if not (is_assigned or hasattr(kind, "__get__")):
+        return not _is_set_by_user(holder, name, script_code)
+    if id(value) in script_code.uses.written_into and (kind is FunctionType or kind in layout.DESCRIPTORS):
+        return False
+    functions = layout.functions_in(value).values() or [value]
+    return all(_is_as_defined(each, holder, name, is_assigned=is_assigned) for each in functions)
+
+
+def _is_as_defined(method: Any, holder: type, name: str, *, is_assigned: bool) -> bool:
+    """Return whether a worker's import gives a class the same special method, or the same function in a descriptor."""
+    if type(method) is not FunctionType or not is_user_scope(method.__globals__):
+        return not is_assigned
+    if method.__globals__["__name__"] != holder.__module__:
+        return False
+    if (code := method.__code__).co_qualname == f"{holder.__qualname__}.{name if is_assigned else code.co_name}":
+        return not _has_constant_defaults(method)
+    # Any other function may come from a decorator, or from a library such as `dataclasses`.
+    is_put_there = _is_defined_at_top(method) or (_is_plain_def(method) and vars(holder).get(name) is method)
+    return not (is_assigned or is_put_there)
+
+
+def _has_constant_defaults(function: FunctionType) -> bool:
+    """Return whether a function's defaults may be settings. A mutable one may be a cache, which a worker fills."""
+    defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    are_constant = all(layout.is_atom(it) or issubclass(type(it), type | Enum | PurePath) for it in defaults)
+    return bool(defaults) and are_constant and _is_plain_def(function)
 
 
 def _is_set_by_user(holder: type, name: str, script_code: ScriptCode) -> bool:

@@ -10,7 +10,7 @@ from typing import Any
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.pickling.library_objects import Place, name_of, place_of
 from tasksprint.worker.caller_code.resolved_paths import Code
-from tasksprint.worker.pickling import effects
+from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, is_proxy, own_dict
 from tasksprint.worker.pickling.module_locations import is_library
@@ -33,15 +33,19 @@ class ModuleUses:
         self.intercepted: dict[str, list[str]] = {}  # By module. See `library_stores.intercepted`.
 
     def add_changes_by(self, functions: Iterable[Code]) -> None:
-        """Record the parts of libraries that functions may change. What they only read is not their concern."""
+        """Record the parts of modules that functions may change. What they only read is not their concern."""
         found = ModuleUses()
         for code in functions:
+            declared = bytecode.globals_assigned(code.code)
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
+                elif each.action == ASSIGNS and each.path[0] in declared:
+                    found.assigned.add(Place(code.scope["__name__"], "", each.path[0]))
                 if assigned := library_stores.intercepted(each, code):
                     self.intercepted.setdefault(assigned[0], []).append(assigned[1])
         self.places |= found.places
+        self.assigned |= found.assigned
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""

@@ -61,8 +61,8 @@ class StandIns:
 
 def _contents(value: Any, outer: tuple[Any, ...] = ()) -> Any:
     """Return a value, or a method's code and captured values. `outer` has the functions that have led to it."""
-    if type(value) in (classmethod, staticmethod, property):
-        return _contents(value.fget if type(value) is property else value.__func__, outer)
+    if functions := layout.functions_in(value):
+        return [_contents(each, outer) for each in functions.values()]
     if type(value) is not FunctionType or value in outer:
         return value
     code, captured = value.__code__, (layout.follow(each, ["cell_contents"]) for each in value.__closure__ or ())

@@ -232,10 +232,12 @@ def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
 
 
 def _nodes_of(top: Route) -> list[ast.AST]:
-    """Return the nodes of a global's statements, without the methods that neither a class nor its constructor runs."""
+    """Return the nodes of a global's statements, without the bodies of methods that are not special."""
     found: list[ast.AST] = []
     for statement in source_of(str(top[0])).statements.get(top[1], ()):
         for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
             if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
                 found += ast.walk(part)
+            elif part.decorator_list:  # Release 0.4 keeps a static method's defaults, but sends a plain method's.
+                found += ast.walk(part.args)
     return found

@@ -358,6 +358,9 @@ class ModuleState:
     def _leaf(self, number: int, old: Record | None) -> Any:
         record, own, is_first = self._records[number], self._objects.get(number, MISSING), old is None
         digest, data = record.content
+        for (function,) in record.fields.values():  # These are the functions of a descriptor or a cache.
+            if function in self._objects:
+                self._obtain(function)
         if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
             return own  # The file is newer than the script's pickle of it.
         if is_first and own is not MISSING and trial_copies.digest(own, self._own.number_of) == digest:
@@ -384,7 +387,8 @@ class ModuleState:
         copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
-        if is_first and (trial_copies.are_equal(own, copy) or keeps_own(copy) or keeps_own(record)):
+        may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
+        if is_first and ((may_be_equal and trial_copies.are_equal(own, copy)) or keeps_own(copy) or keeps_own(record)):
             return own
         if lost := _lost_by_pickle(own):
             # If its own copy equals the script's, the only difference is what every copy loses.
@@ -526,8 +530,9 @@ class ModuleState:
         while self._deferred and not self._depth:
             self._fill(self._deferred.pop(), None)
         if type(value) is by_value.CachedFunction:
-            if new.get(layout.CONTENTS, MISSING) is not MISSING:
-                _prime_cache(value, new[layout.CONTENTS])
+            if (result := new.pop(layout.CONTENTS, MISSING)) is not MISSING:
+                _prime_cache(value, result)
+            self._set(number, own, new)
             return
         if old is not None and type(value) is list and self._lists.merge(number, value, old, record, new):
             return

@@ -85,6 +85,8 @@ def fingerprint(value: Any) -> int:
         return xxh3_64_intdigest(value.content[0] if value.kind == LEAF else value.signature.encode())
     if kind is partial:
         return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
+    if functions := layout.functions_in(value):
+        return fingerprint(tuple(map(fingerprint, functions.values())))
     is_named = issubclass(kind, ModuleType) or callable(value)
     is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
     digest = trial_copies.digest(value) if is_leaf or layout.is_long(value) else b""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from enum import Enum, EnumType
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from itertools import chain, islice, takewhile
 from operator import is_
 from types import (
@@ -42,6 +42,13 @@ _DEFAULT = "$default "  # The start of the step to a default of a class's genera
 MISSING: Any = object()
 GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
 WEAK_DICTS = WeakKeyDictionary, WeakValueDictionary
+# The attributes in which Python's descriptors have their functions.
+DESCRIPTORS: dict[type, tuple[str, ...]] = {
+    staticmethod: ("__func__",),
+    classmethod: ("__func__",),
+    property: ("fget", "fset", "fdel"),
+    cached_property: ("func",),
+}
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
 _BASES = frozenset([object, dict, list, OrderedDict, defaultdict, SimpleNamespace, CellType])
 _FUNCTION_ATTRIBUTES = ("__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__")
@@ -212,6 +219,8 @@ def fields_of(value: Any) -> dict[Step, Any]:
         found.update(vars(value))
     elif kind is ContextVar and value.get(MISSING) is not MISSING:
         found[CONTENTS] = value.get()
+    elif kind in DESCRIPTORS:
+        found |= functions_in(value)
     for name, slot in _slots(kind).items():
         with suppress(AttributeError, ValueError):
             found[name] = slot.__get__(value)
@@ -224,6 +233,12 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif kind is partial:
         found.update(enumerate([value.func, value.args, value.keywords]))
     return found
+
+
+def functions_in(descriptor: Any) -> dict[Step, Any]:
+    """Return the functions of a property, a static method or a class method, and {} for any other value."""
+    names = DESCRIPTORS.get(type(descriptor), ())
+    return {name: each for name in names if (each := getattr(descriptor, name, None)) is not None}
 
 
 def registered_with(base: type) -> list[type]:
@@ -290,6 +305,8 @@ def set_field(value: Any, step: Step, new: Any) -> None:
         _set_key(_dict_base(kind), value, step[0], new)
     elif kind is threading.local:
         _set_key(dict, vars(value), step, new)
+    elif kind is not cached_property and step in DESCRIPTORS.get(kind, ()):
+        return  # These are read-only.
     elif kind is ContextVar:
         if new is not MISSING:
             value.set(new)

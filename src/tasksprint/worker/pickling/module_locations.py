@@ -26,7 +26,7 @@ class Location(NamedTuple):
 def may_be_user_module(name: str) -> bool:
     """Return False if the module is known to be installed, and True otherwise."""
     if name not in sys.modules:
-        return name.partition(".")[0] not in _NEVER_USER_MODULES
+        return name is not None and name.partition(".")[0] not in _NEVER_USER_MODULES  # A `__module__` may be None.
     # This is asked for most objects that are sent, so the usual kind of module gets a cached answer.
     if type(module := sys.modules.get(name)) is ModuleType and type(file := vars(module).get("__file__")) is str:
         return _is_user_file(name, file)
