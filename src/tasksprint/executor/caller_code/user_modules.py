@@ -111,8 +111,8 @@ class UserModules:
         """Return what each complete module has imported at its top. That leaves out a block under `TYPE_CHECKING`."""
         found = {}
         for name, each in (it for it in self._imported.items() if is_complete(it[0])):
-            namespace = vars(each.module)
-            imports = bytecode.imported_by(each.code, namespace.get("__package__") or "") if each.code else ()
+            package = (namespace := vars(each.module)).get("__package__") or ""
+            imports = bytecode.imported_by(each.code, package, only_executed=True) if each.code else ()
             names = (it for it, variable in imports if variable == "*" or variable in namespace)
             found[name] = set(map(module_of, names))
         return found

@@ -297,6 +297,8 @@ class ImportedModules:
         starts = [each for each in self.imports.late.get(START + name, [()])[0] if each not in sys.modules]
         if not starts or is_complete(name):
             return False
+        if any(starts[0].startswith(f"{each}.") for each in being_imported() - {self._just_imported}):
+            return False  # A package runs before its modules in any process, so this is the script's order already.
         unexecuted = sys.modules.pop(name)
         try:
             import_module(starts[0])
