@@ -106,6 +106,17 @@ def test_there_is_no_warning_if_nothing_is_missing(tmp_path, before, call):
     assert run(tmp_path, "desk", before, call) == ""
 
 
+@pytest.mark.warns
+def test_the_traceback_of_a_failing_call_names_the_setter(tmp_path):
+    text = """
+        import dask, tasksprint
+        dask.config.set(a=1)
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: dask.config.get("a")).exception().__cause__)
+    """
+    assert "\nthe script's use of dask.config.set does not reach the workers" in script(tmp_path, text).stdout
+
+
 def test_a_setter_below_the_executor_does_not_count(tmp_path):
     assert run(tmp_path, "desk", "desk.show('a')", "desk.__name__", after="desk.resize(30)") == ""
 

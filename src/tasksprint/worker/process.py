@@ -181,7 +181,8 @@ class Worker:
     def advice_for(self, error: BaseException) -> str:
         """Return the text to add to a call's traceback. The exception itself must stay the same as in a pool."""
         is_missing = (type(error) is FileNotFoundError and error.filename) or type(error) is ModuleNotFoundError
-        return _MISSING_ADVICE if is_missing and self._job_directory else ""
+        unrepeated = "".join(f"{text}\n" for text in self._imported.configuration.warnings())
+        return unrepeated + (_MISSING_ADVICE if is_missing and self._job_directory else "")
 
     def _scripts_environment(self) -> tuple[dict[str, str], bool]:
         """Return the variables without those that the Executor sets, and whether they are a local script's."""

@@ -43,7 +43,8 @@ def configured_by(calls: Iterable[tuple[Code, Effect]]) -> dict[Route, tuple[str
     # A library that submits the calls, as Dask does, has already applied its settings to them.
     inner = takewhile(lambda frame: not is_user_scope(frame.f_globals), running_frames())
     submitters = {_package(frame.f_globals.get("__name__")) for frame in inner}
-    return {it: (name, outline(it)) for it, name in found.items() if _package(it[0]) not in submitters}
+    outlines = {route: outline(route) for route in found if _package(route[0]) not in submitters}
+    return {route: (found[route], each) for route, each in outlines.items() if each}
 
 
 def virtual_subclasses(calls: Iterable[tuple[Code, Effect]]) -> list[tuple[Route, Route]]:

@@ -69,7 +69,7 @@ class ImportedModules:
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._subclasses = SubclassLists(lambda: self._user_imports > 0)
-        self._configuration = MissingConfiguration()
+        self.configuration = MissingConfiguration()
         self.loggers = ScriptLoggers()
         self._first_packages: frozenset[str] | None = None  # The script's imported packages at its first call.
         self._of_initializer: set[str] = set()  # The keys of `settings.changed()` that it has caused.
@@ -133,7 +133,7 @@ class ImportedModules:
         self._state.reopened.report()
         self._state.rows.report()
         self._state.receivers.report()
-        self._configuration.report()
+        self.configuration.report()
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""
@@ -170,7 +170,7 @@ class ImportedModules:
                         notices.warn(text)
                 self._state.run_setups()
         self._subclasses.prepare(self._records.hints.subclasses, self._code.modules)
-        self._configuration.compare(self._records.hints.configured, is_ready)
+        self.configuration.compare(self._records.hints.configured, is_ready)
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
@@ -193,7 +193,7 @@ class ImportedModules:
     def after_initializer(self, initializer: object) -> None:
         self._state.after_initializer(initializer)
         self._own_values.initialized = set(sys.modules)
-        self._configuration.end_initializer()
+        self.configuration.end_initializer()
 
     @contextmanager
     def importing_script(self) -> Iterator[None]:

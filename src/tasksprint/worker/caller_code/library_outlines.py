@@ -58,7 +58,7 @@ class _Difference(NamedTuple):
     wanted: Outline  # The script's.
     first: Outline  # This worker's, after its import.
 
-    def is_settled(self, *, by_call: bool) -> bool:
+    def is_settled(self, *, by_call: bool = True) -> bool:
         """Return whether this worker has configured the part itself, even with other values than the script."""
         now = outline(self.route)
         changed = {key for key, _ in self.wanted.items() - self.first.items() if now.get(key) != self.first.get(key)}
@@ -88,8 +88,11 @@ class MissingConfiguration:
             if any(each.is_settled(by_call=False) for each in parts):
                 del self._differences[function]
 
+    def warnings(self) -> list[str]:
+        unsettled = (name for name, parts in self._differences.items() if not any(it.is_settled() for it in parts))
+        return list(map(UNREPEATED.format, unsettled))
+
     def report(self) -> None:
-        while self._differences:
-            function, parts = self._differences.popitem()
-            if not any(each.is_settled(by_call=True) for each in parts):
-                notices.warn(UNREPEATED.format(function))
+        for text in self.warnings() if self._differences else ():
+            notices.warn(text)
+        self._differences.clear()
