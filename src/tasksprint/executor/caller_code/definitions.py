@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
+from operator import is_
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -21,13 +22,15 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import owners, script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory, transient
+from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
     follow,
     has_identity,
+    has_own_pickling,
     is_array,
     library_name,
+    own_dict,
     path_to,
     walk,
 )
@@ -134,6 +137,11 @@ def has_inner(parts: Parts, value: Any) -> bool:
     return any(key != id(value) for key in parts)
 
 
+def is_own_dict(value: Any) -> bool:
+    """Return whether a dict's items are its attributes, after `self.__dict__ = self`, and `pickle` would part them."""
+    return issubclass(type(value), dict) and own_dict(value) is value and not has_own_pickling(type(value))
+
+
 def root_of_view(value: Any) -> Any:
     """Return the array whose memory this object is a view of, or None."""
     if not is_array(value) or value.base is None or value.dtype.hasobject:
@@ -185,7 +193,7 @@ class _DefinitionPickler(pickles.Pickler):
             return Unsendable, (self._explain(value, error),)
 
     def _overridden(self, value: Any) -> Any:
-        reduced, may_be_shared = by_value.reduce_lock(value), shared_memory.may_be_shared(type(value))
+        reduced, may_be_shared = trial_copies.reduce_state(value), shared_memory.may_be_shared(type(value))
         if may_be_shared and shared_memory.is_mapped(value):
             self._subject.mapped[id(value)] = value
         if may_be_shared and shared_memory.is_primitive(value):
@@ -254,6 +262,9 @@ class _LinkedPickler(_DefinitionPickler):
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
+        if is_own_dict(value):  # Loading the state joins the two again, so `is_` stands in for a setter.
+            make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
+            return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
         subject = self._subject
         # Stored calls and cached results must not depend on a file that may change or disappear.
         region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None

@@ -68,6 +68,7 @@ class _Global:
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
+    all_lenders: set[str] = field(default_factory=set)  # The names of its lenders, of theirs, and so on.
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
     has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
@@ -377,7 +378,8 @@ class ScriptGlobals:
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
-        if references or definitions.has_inner(own, value) or subject.is_partial or is_named or found.has_shared_memory:
+        is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
+        if references or is_special or definitions.has_inner(own, value):
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
@@ -418,7 +420,7 @@ class ScriptGlobals:
             if name in self._in_progress or _value_of(name) is _ABSENT or other.parts.keys().isdisjoint(wanted):
                 continue
             lender = checked.get(name) or self._check(name, checked)
-            if subject.name in _all_lenders(lender) or not (keys := wanted & lender.parts.keys()):
+            if subject.name in lender.all_lenders or not (keys := wanted & lender.parts.keys()):
                 continue
             # An `id` may have been reused, so make sure that the lender has these very objects.
             if keys != {id(_value_of(name))} and lender not in self._new_parts and not lender.steady:
@@ -430,6 +432,7 @@ class ScriptGlobals:
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])
                 found.lenders[name] = lender
             lender.shared |= keys - {lender.identity}
+        found.all_lenders.update(found.lenders, *(each.all_lenders for each in found.lenders.values()))
         return references
 
     def _warn_of_cost(self, name: str, spent_s: float) -> None:
@@ -532,10 +535,6 @@ def _is_data(attribute: Any, holder: type) -> bool:
     if type(attribute) is FunctionType:  # A closure that was made elsewhere may hold the parts of other globals.
         return bool(attribute.__closure__) and not attribute.__qualname__.startswith(f"{holder.__qualname__}.")
     return not hasattr(type(attribute), "__get__")
-
-
-def _all_lenders(found: _Global) -> set[str]:
-    return found.lenders.keys() | set().union(*map(_all_lenders, found.lenders.values()))
 
 
 def _blob(found: _Global) -> bytes | int | None:

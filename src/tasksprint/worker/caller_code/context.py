@@ -55,8 +55,9 @@ class Context(NamedTuple):
 def describe_filters() -> list[Filter]:
     """Return the warning filters in a form that can be applied without importing the modules of their categories."""
     return [
-        (action, message, _full_name(category), module, line)
+        (action, message, _full_name(each), module, line)
         for action, message, category, module, line in warnings.filters
+        for each in (category if isinstance(category, tuple) else [category])  # `issubclass` accepts a tuple too.
     ]
 
 
@@ -77,6 +78,4 @@ class _Category(type):
 
 
 def _full_name(category: Any) -> str:
-    if isinstance(category, tuple):  # `issubclass` accepts a tuple, and some libraries rely on that.
-        category = category[0]
     return f"{category.__module__}:{category.__qualname__}"

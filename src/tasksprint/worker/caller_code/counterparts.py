@@ -22,6 +22,7 @@ class Counterparts:
         # The state that the imports alone have given each object: its fields, or a function that restores a leaf.
         self.rewinders: dict[int, dict[Step, Any] | Callable[[], object] | None] = {}
         self.unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
+        self.built: set[int] = set()  # The instances and functions that this process's imports have not made.
         self._numbers: dict[int, int] = {}  # The inverse of `objects`, by `id`.
 
     def number_of(self, value: Any) -> int | None:
@@ -40,6 +41,7 @@ class Counterparts:
     def forget(self, number: int) -> None:
         for table in (self.applied, self.originals, self.rewinders):
             table.pop(number, None)
+        self.built.discard(number)
         self._numbers.pop(id(self.objects.pop(number, None)), None)
 
     def is_original(self, number: int) -> bool:
@@ -48,7 +50,7 @@ class Counterparts:
             if self.originals[record.parent].get(record.step, MISSING) is not self.objects.get(number):
                 return False
             number = record.parent
-        return record.kind == graph.ROOT or record.parent in self.objects
+        return record.kind == graph.ROOT or (record.parent in self.objects and number not in self.built)
 
     def has_changes(self) -> bool:
         """Return whether any object is no longer as the imports have left it."""

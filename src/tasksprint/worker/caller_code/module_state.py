@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
-from itertools import islice
+from itertools import islice, takewhile
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -39,7 +39,7 @@ from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.unsent_receivers import MissingReceivers
-from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
+from tasksprint.worker.pickling import by_value, bytecode, effects, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -285,6 +285,8 @@ class ModuleState:
             raise
         if self._depth > DEPTH_MAX:
             self._deferred.append(number)
+            for step, item in takewhile(lambda it: type(it[1]) is not list, record.fields.items()):
+                self._set_early(number, step, item)
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
@@ -310,8 +312,9 @@ class ModuleState:
             return found
         if reason := self._obstacle(number):
             raise _Unavailable(reason)
+        self._own.built.add(number)
         if record.kind == graph.OBJECT:
-            return layout.new_empty(self._obtain(content))
+            return _new_instance(self._obtain(content), record)
         module = self._import(content[0])
         code = marshal.loads(content[1]) if content[1] else _code_in(module, record.signature)
         # A cell is filled later, because it may hold the function that is being built.
@@ -500,7 +503,8 @@ class ModuleState:
             self._proxies.add(number)
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
-            self.import_effects.remember(number, own)
+            if number not in self._own.built:  # No import has seen it empty, and it may be a key that needs its hash.
+                self.import_effects.remember(number, own)
         # `is_original` visits all holders of the object, so it is asked last.
         has_own_keys = old is None and not own.keys() <= record.fields.keys() and self._own.is_original(number)
         if has_own_keys and (keys := self._own_values.own_keys(number, own, self._objects)):
@@ -519,12 +523,11 @@ class ModuleState:
             for step in left:
                 if (part := self._records.part(number, step)) is not None and not self._is_sendable(part):
                     self.reopened.expect(number, value, step)
-        self._depth += 1
+        self._depth, new = self._depth + 1, dict[Step, Any]()
         try:
-            new = {
-                step: self._chosen(number, step, item, own.get(step, MISSING), is_first=old is None)
-                for step, item in wanted.items()
-            }
+            for step, item in wanted.items():
+                new[step] = self._chosen(number, step, item, own.get(step, MISSING), is_first=old is None)
+                self._set_early(number, step, new[step])
         finally:
             self._depth -= 1
         while self._deferred and not self._depth:
@@ -552,6 +555,12 @@ class ModuleState:
         self._set(number, own, new, order=record.fields if old is None else None)
         if self._is_initializing and not record.is_internal:
             self._initialized[number] = layout.fields_of(value)
+
+    def _set_early(self, number: int, step: Step, new: Any) -> None:
+        """Set an attribute of a new object before the later ones, which may have that object as a key."""
+        is_hashed = number in self._own.built and type(type(self._objects[number]).__hash__) is FunctionType
+        if is_hashed and type(step) is str and new is not MISSING:
+            layout.set_field(self._objects[number], step, new)
 
     def _skip_unsent_items(self, number: int, new: dict[Step, Any]) -> None:
         """Keep the worker's item, or none, for each that cannot be sent. Keys have even steps, and values odd ones."""
@@ -684,6 +693,23 @@ class ModuleState:
             for each in self._originals.get(holder, {}).values()
         )
         return self._own_values.is_own(holder, step, own, other, has_moved=has_moved)
+
+
+def _new_instance(kind: Any, record: Record) -> Any:
+    """Create an empty instance. If its class has `self.__dict__ = self`, its items are its attributes here too."""
+    made = layout.new_empty(kind)
+    if issubclass(kind, dict) and _is_own_dict(kind):
+        fields = record.fields  # The constructor may not have run that line.
+        if {(it,) for it in fields if type(it) is str} == {it for it in fields if type(it) is not str}:
+            object.__setattr__(made, "__dict__", made)
+    return made
+
+
+@layout.once_per_class
+def _is_own_dict(kind: type) -> bool:
+    codes = (it.__code__ for base in kind.__mro__ if type(it := vars(base).get("__init__")) is FunctionType)
+    stores = (each for code in codes for each in effects.of(code) if each.path[1:] == ("__dict__",))
+    return any(each.arguments == (each.path[:1],) for each in stores)
 
 
 def _lost_by_pickle(value: Any) -> str | None:

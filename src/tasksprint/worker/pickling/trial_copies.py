@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copyreg
 import gc
 import io
 import pickle
@@ -42,8 +43,32 @@ class Pickler(by_value.Pickler):
             make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
             state.pop("_restore_to_pylab", None)  # Loading the copy would make it pyplot's current figure.
             return make, arguments, state, *others
-        reduced = sentinels.reduce(value) if type(value) is object else by_value.reduce_lock(value)
+        reduced = sentinels.reduce(value) if type(value) is object else reduce_state(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
+
+
+def reduce_state(value: Any) -> Any:
+    """Reduce a part of a global that `pickle` cannot copy, but that a process pool's workers would have.
+
+    `pickle` passes the contents of a tuple, a number or a string to `__new__`. That of a subclass may expect something
+    else, as in `def __new__(cls, *items)`, and is then bypassed.
+    """
+    if (base := _immutable_base(kind := type(value))) is None:
+        return by_value.reduce_lock(value)
+    (contents,) = base.__getnewargs__(value)
+    with suppress(Exception):
+        if base.__eq__(kind.__new__(kind, contents), value):
+            return NotImplemented
+    return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
+
+
+@layout.once_per_class
+def _immutable_base(kind: type) -> Any:
+    """Return the built-in base of a user's class that has its own `__new__`, but no pickling of its own."""
+    owners = layout.pickling_owners(kind) if type(kind.__new__) is FunctionType else []
+    if owners not in ([tuple], [str], [bytes], [int], [float]) or kind in copyreg.dispatch_table:
+        return None
+    return None if layout.library_name(kind) or _records_instances(kind) else owners[0]
 
 
 class _ContentsPickler(Pickler):

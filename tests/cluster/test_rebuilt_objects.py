@@ -1,0 +1,89 @@
+"""Objects that a worker must rebuild behave as in the script, even where a plain pickle of them would not."""
+
+import pytest
+from tests.cluster.running import script
+
+from tasksprint.worker.caller_code.module_state import DEPTH_MAX
+
+SCRIPT = """
+import lab, tasksprint
+{before}
+def look(): return repr(({call}))
+with tasksprint.Executor(1) as ex:
+    print(ex.submit(look).result())
+print(look())
+"""
+GRAPH = """
+class Node:
+    def __init__(self, name, edges): self.name, self.edges = name, edges
+    def __hash__(self): return hash(self.name)
+    def __eq__(self, other): return self.name == other.name
+NODES, RANKS = [], {}
+def ring(size, kind):
+    NODES.extend(Node(name, kind()) for name in range(size))
+    for node, after in zip(NODES, NODES[1:] + NODES[:1]): node.edges.update({after: 1})
+def rank(name):
+    import late
+    return RANKS.setdefault(Node(name, None), len(RANKS))
+"""
+VALUES = """
+class Row(tuple):
+    def __new__(cls, *items): return super().__new__(cls, items)
+class Percent(float):
+    def __new__(cls, number): return super().__new__(cls, number / 100)
+class Word(str):
+    def __new__(cls, text, line):
+        made = super().__new__(cls, text)
+        made.line = line
+        return made
+class Symbol(str):
+    def __new__(cls, text): return SYMBOLS.setdefault(text, super().__new__(cls, text))
+class Options(dict):
+    def __init__(self, **items):
+        super().__init__(items)
+        self.__dict__ = self
+SYMBOLS, VALUE = {}, None
+"""
+
+
+def check(folder, module, before, call):
+    (folder / "lab.py").write_text(module)
+    done = script(folder, SCRIPT.format(before=before, call=call))
+    of_call, of_script = done.stdout.splitlines()
+    assert (of_call, done.stderr) == (of_script, "")
+
+
+@pytest.mark.parametrize(("kind", "size"), [("dict", 3), ("set", 3), ("set", 3 * DEPTH_MAX)])
+def test_the_keys_in_a_cycle_have_their_hashes(tmp_path, kind, size):
+    call = "[node in lab.NODES[at - 1].edges for at, node in enumerate(lab.NODES)]"
+    check(tmp_path, GRAPH, f"lab.ring({size}, {kind})", call)
+
+
+def test_a_new_key_survives_an_import_in_a_call(tmp_path):
+    (tmp_path / "late.py").touch()
+    check(tmp_path, GRAPH, "lab.rank('a'), lab.rank('b')", "lab.rank('b')")
+
+
+@pytest.mark.parametrize("name", ["VALUE", "lab.VALUE"])
+def test_a_value_does_not_go_through_its_constructor_twice(tmp_path, name):
+    before = f"{name} = [lab.Row(1, 2), lab.Percent(50), lab.Word('a', 3), lab.Symbol('b')]"
+    check(tmp_path, VALUES, before, f"{name}, {name}[2].line, {name}[3] is lab.Symbol('b')")
+
+
+@pytest.mark.parametrize("name", ["VALUE", "lab.VALUE"])
+def test_a_dict_whose_items_are_its_attributes_stays_so(tmp_path, name):
+    check(tmp_path, VALUES, f"{name} = lab.Options(rate=1)", f"{name}.rate, {name}.update(rate=2), {name}.rate")
+
+
+def test_a_class_need_not_have_a_module(tmp_path):
+    check(tmp_path, "class Made: __module__ = None\nVALUE = Made()", "lab.VALUE.rate = 2", "lab.VALUE.rate")
+
+
+def test_each_of_many_globals_may_contain_all_earlier_ones(tmp_path):
+    before = "rule0 = []\n" + "\n".join(f"rule{at + 1} = [rule{at}]" for at in range(50))
+    check(tmp_path, "", before, ", ".join(f"rule{at + 1}[0] is rule{at}" for at in range(50)))
+
+
+def test_a_warning_filter_keeps_all_of_its_categories(tmp_path):
+    before = "import warnings; warnings.simplefilter('ignore', (FutureWarning, UserWarning))"
+    check(tmp_path, "", before, "warnings.warn('unwanted')")
