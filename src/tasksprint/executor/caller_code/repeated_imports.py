@@ -72,10 +72,13 @@ def needed_first(
     importers = _inverted({name: {*each, *(it.partition(".")[0] for it in each)} for name, each in imports.items()})
     positions = defaultdict(int, zip(list(sys.modules), count()))  # The order in which the imports have ended.
     pauses = [max(positions[module_of(script.imports[at][0])] for at in run) for run in script.pauses if run]
+    all_hosts = defaultdict[str, set[str]](set)  # A module is listed again before each later import that is repeated.
     for name, hosts in repeated:
+        all_hosts[name].update(hosts)
+    for name, hosts in dict.fromkeys((name, tuple(hosts)) for name, hosts in repeated):
         end = min((each for each in pauses if each >= positions[name]), default=len(positions))
         users = _reached([name], importers)  # These bring about the right order themselves.
-        overriding = (each for each, changed in repeated if each in users and not set(changed).isdisjoint(hosts))
+        overriding = (each for each in users if not all_hosts[each].isdisjoint(hosts))
         for module in imports.keys() & _reached(hosts, importers) - users - _reached(overriding, imports):
             if positions[name] < positions[module] <= end:
                 found.setdefault(module, []).append(name)

@@ -222,8 +222,9 @@ class ImportedModules:
 
     def _repeat_imports(self) -> None:
         for name, hosts in self.imports.repeated:
-            present = [host for host in hosts if host in sys.modules]
-            if name in self._repeated or name in sys.modules or not present or not all(map(self._is_ready, present)):
+            is_due = name not in self._repeated and name not in sys.modules
+            present = [host for host in hosts if host in sys.modules] if is_due else []
+            if not present or not all(map(self._is_ready, present)):
                 continue
             self._repeated.add(name)
             error = self._import(name, rewinds=True)
