@@ -148,8 +148,12 @@ def look():
 def test_a_method_keeps_the_workers_own_process_id_and_connections(tmp_path):
     (tmp_path / "tools.py").write_text("""
 def once(function):
-    results = {}
-    return lambda kind: results.get(1) or results.setdefault(1, function(kind))
+    def wrapper(kind):
+        if not wrapper.has_run:
+            wrapper.has_run, wrapper.result = True, function(kind)
+        return wrapper.result
+    wrapper.has_run = False
+    return wrapper
 """)
     (tmp_path / "lab.py").write_text("""
 import os, random, sqlite3, tools
@@ -167,3 +171,54 @@ change = look
 """)
     done = script(tmp_path, SCRIPT.format(first=""))
     assert (json.loads(done.stdout)[0], done.stderr) == ([True, True], "")
+
+
+def test_a_patch_that_the_worker_repeats_is_applied_once(tmp_path):
+    (tmp_path / "lab.py").write_text("""
+import functools
+class Model:
+    def __call__(self): return 1
+PATCHED = set()
+def change():
+    if id(Model) not in PATCHED:
+        PATCHED.add(id(Model))
+        Model.__call__ = functools.wraps(old := Model.__call__)(lambda self: 2 * old(self))
+def look(): return change() or Model()()
+""")
+    done = script(tmp_path, SCRIPT.format(first=""))
+    assert (json.loads(done.stdout), done.stderr) == ([2, 2], "")
+
+
+def test_the_initializers_method_outlasts_a_modules_setter(tmp_path):
+    (tmp_path / "lab.py").write_text("""
+class Model:
+    @staticmethod
+    def get(): return 1
+def use(value): Model.get = staticmethod(lambda: value)
+def look(): return Model.get()
+""")
+    text = """
+        import lab, tasksprint
+        with tasksprint.Executor(1, initializer=setattr, initargs=(lab.Model, 'get', staticmethod(lambda: 2))) as ex:
+            print(ex.submit(lab.look).result(), lab.use(3), ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2 None 2\n", "")
+
+
+def test_a_patch_that_the_initializer_applies_too_is_left_to_it(tmp_path):
+    (tmp_path / "lab.py").write_text("""
+class Model:
+    @staticmethod
+    def get(): return 1
+def double(): Model.get = staticmethod(lambda old=Model.get: 2 * old())
+def look(): return Model.get()
+""")
+    text = """
+        import lab, tasksprint
+        if __name__ == '__main__': lab.double()
+        with tasksprint.Executor(1, initializer=lab.double) as ex:
+            print(ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2\n", "")

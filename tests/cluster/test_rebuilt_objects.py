@@ -27,8 +27,11 @@ def rank(name):
     return RANKS.setdefault(Node(name, None), len(RANKS))
 """
 VALUES = """
+import collections
 class Row(tuple):
     def __new__(cls, *items): return super().__new__(cls, items)
+class Span(collections.namedtuple('Span', 'start end')):
+    def __new__(cls, start, length): return super().__new__(cls, start, start + length)
 class Percent(float):
     def __new__(cls, number): return super().__new__(cls, number / 100)
 class Word(str):
@@ -66,7 +69,7 @@ def test_a_new_key_survives_an_import_in_a_call(tmp_path):
 
 @pytest.mark.parametrize("name", ["VALUE", "lab.VALUE"])
 def test_a_value_does_not_go_through_its_constructor_twice(tmp_path, name):
-    before = f"{name} = [lab.Row(1, 2), lab.Percent(50), lab.Word('a', 3), lab.Symbol('b')]"
+    before = f"{name} = [lab.Row(1, 2), lab.Percent(50), lab.Word('a', 3), lab.Symbol('b'), lab.Span(1, 2)]"
     check(tmp_path, VALUES, before, f"{name}, {name}[2].line, {name}[3] is lab.Symbol('b')")
 
 

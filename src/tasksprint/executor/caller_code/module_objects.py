@@ -54,9 +54,8 @@ class NumberedObject:
 
     @property
     def hides_parts(self) -> bool:
-        """Whether its parts are the internal state of a library, or of a method and its decorators."""
-        is_of_library = self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value)
-        return self.is_internal or is_of_library or type(self.value) in layout.DESCRIPTORS
+        """Whether its parts are a library's internal state."""
+        return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value))
 
 
 @dataclass(slots=True)
@@ -77,7 +76,7 @@ class ModuleObjects:
     def __init__(self, initialized: Container[Place | None], *, has_script: bool) -> None:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied.
 
-        `initialized` has the proxies that the initializer sets up. They get no state, since a second setup may fail.
+        `initialized` has what the initializer sets up. A proxy there gets no state, since a second setup may fail.
         """
         self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
@@ -258,21 +257,18 @@ class ModuleObjects:
         holder, _, name = getattr(value, "__qualname__", "").rpartition(".")
         return Place(value.__module__, holder, name) in self.script.uses.assigned and not _has_one_result(value)
 
-    def _fields(self, number: int) -> dict[Step, Any]:
-        node = self.nodes[number]
-        value = node.value
-        holder = self.nodes.get(node.parent)
+    def _listed(self, node: NumberedObject) -> dict[Step, Any]:
+        """Return the attributes and items of an object that its record lists."""
+        value, holder = node.value, self.nodes.get(node.parent)
         if node.kind == graph.LEAF and self._is_added_cache(value):
-            found: dict[Step, Any] = {"__wrapped__": value.__wrapped__}
-        elif node.kind == graph.LEAF and holder and holder.kind == graph.NAMED:
-            # The pickle of a method refers to these records, so its functions keep the globals of their module.
-            found = {step: it for step, it in layout.functions_in(value).items() if type(it) is FunctionType}
-        elif node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
+            return {"__wrapped__": value.__wrapped__}
+        if node.kind == graph.LEAF and holder and holder.kind == graph.NAMED:
+            return self._functions_of(value, _place_in(holder.value, node.step))
+        if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
-        elif node.kind != graph.NAMED or (isinstance(value, type) and may_be_user_module(value.__module__)):
-            found = layout.fields_of(value)
-        else:
-            found = self._state_of_cache(value) if _is_users_cache(value) else {}
+        if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
+            return self._state_of_cache(value) if _is_users_cache(value) else {}
+        found = layout.fields_of(value)
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
             found = {step: each for step, each in found.items() if step in self.script.mentioned and step not in flags}
@@ -285,12 +281,20 @@ class ModuleObjects:
             usual = {"__defaults__": None, "__kwdefaults__": None, "__name__": value.__code__.co_name}
             implied = ["__qualname__", "__module__", *(name for name in usual if found[name] == usual[name])]
             found = {step: each for step, each in found.items() if step not in implied}
-        is_class = node.kind == graph.NAMED and isinstance(value, type) and bool(found)
+        return found
+
+    def _fields(self, number: int) -> dict[Step, Any]:
+        if not (found := self._listed(node := self.nodes[number])):
+            return {}
+        value = node.value
+        is_class = node.kind == graph.NAMED and isinstance(value, type)
         is_namespace = is_class or (node.kind == graph.ROOT and node.place is None)
         items: dict[Step, Any] = {}
         for step, each in found.items():
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
-            if is_pool or (is_namespace and _is_left_alone(value, str(step), each, self.script)):
+            is_initialized = is_class and _place_in(value, step) in self._initialized
+            is_kept = is_pool or (is_initialized and graph.is_own_method(value, str(step), each))
+            if is_kept or (is_namespace and _is_left_alone(value, str(step), each, self.script)):
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
@@ -298,14 +302,24 @@ class ModuleObjects:
             items["__name__"] = value.__name__
         return items
 
+    def _functions_of(self, descriptor: Any, place: Place) -> dict[Step, Any]:
+        """Return the functions that get records, so that a copy of a descriptor has the globals of their module.
+
+        A decorator's closure is copied whole or not at all, since it may have a flag for a result that cannot be sent.
+        """
+        found = {step: it for step, it in layout.functions_in(descriptor).items() if type(it) is FunctionType}
+        is_decorated = any({*each.__code__.co_freevars} - {"__class__"} for each in found.values())
+        return {} if is_decorated and place not in self.script.uses.assigned else found
+
     def _state_of_cache(self, cached: Any) -> dict[Step, Any]:
         names = vars(cached).keys() & self.script.written if id(cached) in self.script.uses.written_into else ()
         found: dict[Step, Any] = {name: vars(cached)[name] for name in sorted(names)}
         if type(cached.__wrapped__) is FunctionType and _has_constant_defaults(cached.__wrapped__):
             found["__wrapped__"] = cached.__wrapped__
         # The script may have changed the result, as in `get_settings().rate = 2`.
-        if _has_one_result(cached) and cached.__name__ in self.script.mentioned and layout.is_open(type(cached())):
-            found[layout.CONTENTS] = cached()
+        is_named = _has_one_result(cached) and cached.__name__ in self.script.mentioned
+        if is_named and layout.is_open(type(result := cached())):
+            found[layout.CONTENTS] = result
         return found
 
     def describe(self, number: int) -> Described:
@@ -418,8 +432,13 @@ def _marshalled(code: CodeType) -> bytes:
         return marshal.dumps(code)
 
 
+def _place_in(kind: type, step: Step) -> Place:
+    return Place(kind.__module__, kind.__qualname__, str(step))
+
+
 def _is_users_cache(value: Any) -> bool:
-    return type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
+    is_cached = type(value) is by_value.CachedFunction and hasattr(value, "__wrapped__")
+    return is_cached and may_be_user_module(value.__module__)
 
 
 def _has_run(value: Any) -> bool:

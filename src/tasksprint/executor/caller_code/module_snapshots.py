@@ -15,6 +15,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code import script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
+from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place, place_of
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
@@ -42,7 +43,8 @@ class ModuleSnapshots:
         self._owner, self.script = owner, script_code.ScriptCode(early=frozenset(sys.modules))
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
-        self._initialized: set[Place | None] = set()  # The proxies on which those call a method that can raise.
+        # The proxies on which those call a method that can raise, and the attributes that they assign in user modules.
+        self._initialized: set[Place | None] = set()
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -66,6 +68,8 @@ class ModuleSnapshots:
     def note_initializer(self, initializer: object) -> None:
         codes = script_code.functions_run_by(initializer)
         self._of_initializer = set(map(route_to, codes))
+        (uses := ModuleUses()).add_changes_by(codes)
+        self._initialized.update(each for each in uses.assigned if may_be_user_module(each.module))
         calls = (code.objects_on(each.path)[-2:] for code in codes for each in code.effects if each.is_for_effect)
         for holder, method in (each for each in calls if type(each[1]) is FunctionType):
             if layout.is_proxy(type(holder)) and bytecode.has_operation(method.__code__, "RAISE_VARARGS"):

@@ -34,9 +34,8 @@ class ModuleUses:
 
     def add_changes_by(self, functions: Iterable[Code]) -> None:
         """Record the parts of modules that functions may change. What they only read is not their concern."""
-        found = ModuleUses()
         for code in functions:
-            declared = bytecode.globals_assigned(code.code)
+            found, declared = ModuleUses(), bytecode.globals_assigned(code.code)
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
@@ -44,8 +43,9 @@ class ModuleUses:
                     found.assigned.add(Place(code.scope["__name__"], "", each.path[0]))
                 if assigned := library_stores.intercepted(each, code):
                     self.intercepted.setdefault(assigned[0], []).append(assigned[1])
-        self.places |= found.places
-        self.assigned |= found.assigned
+            self.places |= found.places
+            if found.assigned and not _tests_globals(code):  # A worker may repeat a patch that is under `if not done:`.
+                self.assigned |= found.assigned
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""
@@ -96,6 +96,12 @@ class ModuleUses:
                 self.unrepeated.add((top, value.__name__))
             elif type(value) is FunctionType:
                 self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
+
+
+def _tests_globals(function: Code) -> bool:
+    lines = {each.lines.start for each in function.effects if each.action == effects.TESTS}
+    names = {each.path[0] for each in function.effects if each.lines.start in lines} - function.local_variables
+    return any(not callable(function.scope[name]) for name in names & function.scope.keys())
 
 
 def _may_change(effect: Effect, value: Any) -> bool:

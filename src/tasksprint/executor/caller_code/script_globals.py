@@ -68,7 +68,6 @@ class _Global:
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
-    all_lenders: set[str] = field(default_factory=set)  # The names of its lenders, of theirs, and so on.
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
     has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
@@ -415,12 +414,12 @@ class ScriptGlobals:
         for name in _inner_candidates(subject, wanted, self._snapshots.script):
             if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
                 self._check(name, checked)
-        references: dict[int, Any] = {}
+        references, independent = dict[int, Any](), set[_Global]()
         for name, other in self._globals.copy().items():
             if name in self._in_progress or _value_of(name) is _ABSENT or other.parts.keys().isdisjoint(wanted):
                 continue
             lender = checked.get(name) or self._check(name, checked)
-            if subject.name in lender.all_lenders or not (keys := wanted & lender.parts.keys()):
+            if _borrows(lender, subject.name, independent) or not (keys := wanted & lender.parts.keys()):
                 continue
             # An `id` may have been reused, so make sure that the lender has these very objects.
             if keys != {id(_value_of(name))} and lender not in self._new_parts and not lender.steady:
@@ -432,7 +431,6 @@ class ScriptGlobals:
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])
                 found.lenders[name] = lender
             lender.shared |= keys - {lender.identity}
-        found.all_lenders.update(found.lenders, *(each.all_lenders for each in found.lenders.values()))
         return references
 
     def _warn_of_cost(self, name: str, spent_s: float) -> None:
@@ -535,6 +533,15 @@ def _is_data(attribute: Any, holder: type) -> bool:
     if type(attribute) is FunctionType:  # A closure that was made elsewhere may hold the parts of other globals.
         return bool(attribute.__closure__) and not attribute.__qualname__.startswith(f"{holder.__qualname__}.")
     return not hasattr(type(attribute), "__get__")
+
+
+def _borrows(found: _Global, name: str, independent: set[_Global]) -> bool:
+    """Return whether a global borrows from another, even indirectly. `independent` collects those that do not."""
+    others = {*found.lenders.values()} - independent
+    if name in found.lenders or any(it not in independent and _borrows(it, name, independent) for it in others):
+        return True
+    independent.add(found)
+    return False
 
 
 def _blob(found: _Global) -> bytes | int | None:

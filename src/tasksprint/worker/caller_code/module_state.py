@@ -549,7 +549,9 @@ class ModuleState:
             if step not in record.fields and self._is_deleted(number, step, own.get(step), is_first=old is None):
                 new[step] = MISSING
         for step in new.keys() & self._initialized.get(number, ()) if old is not None else ():
-            if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
+            if record.kind == graph.NAMED and graph.is_own_method(value, str(step), new[step]):
+                new[step] = self._initialized[number][step]
+            elif not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
                 # The items of a list are sent together, so the script may have changed another one.
                 initializer_stores.report(self._records.describe(number, None if isinstance(step, int) else step))
         self._set(number, own, new, order=record.fields if old is None else None)

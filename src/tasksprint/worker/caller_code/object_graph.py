@@ -14,7 +14,7 @@ import pickle
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
@@ -72,6 +72,15 @@ def is_same_record(one: Record, other: Record) -> bool:
     if one is other or (one.kind, one.content) != (other.kind, other.content):
         return one is other
     return layout.is_same_atom(list(one.fields.items()), list(other.fields.items()))
+
+
+def is_own_method(kind: type, name: str, value: Any) -> bool:
+    """Return whether a value is a special method or a descriptor, and has a function from its class's module.
+
+    Release 0.4 never sends one. Programs rely on that if their initializer sets it, so it is then left to that.
+    """
+    functions = layout.functions_in(value).values() or [value] * name.endswith("__")
+    return any(type(each) is FunctionType and each.__globals__.get("__name__") == kind.__module__ for each in functions)
 
 
 def fingerprint(value: Any) -> int:

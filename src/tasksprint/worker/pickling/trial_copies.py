@@ -57,7 +57,7 @@ def reduce_state(value: Any) -> Any:
         return by_value.reduce_lock(value)
     (contents,) = base.__getnewargs__(value)
     with suppress(Exception):
-        if base.__eq__(kind.__new__(kind, contents), value):
+        if base.__eq__(kind.__new__(kind, *value.__getnewargs__()), value):
             return NotImplemented
     return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
 
@@ -66,6 +66,8 @@ def reduce_state(value: Any) -> Any:
 def _immutable_base(kind: type) -> Any:
     """Return the built-in base of a user's class that has its own `__new__`, but no pickling of its own."""
     owners = layout.pickling_owners(kind) if type(kind.__new__) is FunctionType else []
+    if owners and "_make" in vars(owners[0]) and kind.__new__ is not owners[0].__new__:  # Its base is a named tuple.
+        del owners[0]
     if owners not in ([tuple], [str], [bytes], [int], [float]) or kind in copyreg.dispatch_table:
         return None
     return None if layout.library_name(kind) or _records_instances(kind) else owners[0]
