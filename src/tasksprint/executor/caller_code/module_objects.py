@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-import io
 import marshal
-import os
 import sys
 import threading
 from collections import Counter, deque
 from collections.abc import Container, Hashable
-from concurrent.futures import Executor
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from pathlib import PurePath
-from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
+from types import CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from tasksprint.executor.caller_code.fixed_attributes import (
+    has_constant_defaults,
+    is_defined_at_top,
+    is_left_alone,
+    is_of_library,
+    is_plain_def,
+)
 from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.executor.pickling.library_objects import Place, alias_of, place_of
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
-from tasksprint.worker.caller_code.resolved_paths import is_user_scope
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.unsent_receivers import files_in, receivers_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
@@ -34,8 +36,6 @@ from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _REFERENCE = "reference"
-_PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
-_MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
 
 @dataclass(slots=True)
@@ -55,7 +55,7 @@ class NumberedObject:
     @property
     def hides_parts(self) -> bool:
         """Whether its parts are a library's internal state."""
-        return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value))
+        return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and is_of_library(self.value))
 
 
 @dataclass(slots=True)
@@ -187,7 +187,7 @@ class ModuleObjects:
             has_state = not holder.hides_parts or step in self.script.mentioned
             if (number := self.number_in_library(value, has_state=has_state)) is not None:
                 return number
-        is_at_top = issubclass(kind, NAMED) and _is_defined_at_top(value)
+        is_at_top = issubclass(kind, NAMED) and is_defined_at_top(value)
         if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
             parent, step = self.root(value.__module__), value.__qualname__
@@ -210,7 +210,7 @@ class ModuleObjects:
         return _flags_of(type(node.value)) if self._is_library_global(node) else frozenset()
 
     def _is_library_global(self, node: NumberedObject) -> bool:
-        return node.parent in self.nodes and self.nodes[node.parent].place is not None and _is_of_library(node.value)
+        return node.parent in self.nodes and self.nodes[node.parent].place is not None and is_of_library(node.value)
 
     def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
@@ -237,7 +237,7 @@ class ModuleObjects:
             return graph.LEAF
         # The inside of a library's object is left to its own pickling.
         is_foreign = any(is_library(each.__module__) for each in layout.pickling_owners(kind))
-        return graph.LEAF if is_foreign or (node.is_internal and _is_of_library(value)) else graph.OBJECT
+        return graph.LEAF if is_foreign or (node.is_internal and is_of_library(value)) else graph.OBJECT
 
     def _kind_of_named(self, value: Any) -> int:
         home = value.__globals__.get("__name__") if type(value) is FunctionType else getattr(value, "__module__", "")
@@ -277,7 +277,7 @@ class ModuleObjects:
             found = {step: each for step, each in found.items() if step not in cached}
         elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
-        elif node.kind == graph.FUNCTION and _is_plain_def(value):
+        elif node.kind == graph.FUNCTION and is_plain_def(value):
             usual = {"__defaults__": None, "__kwdefaults__": None, "__name__": value.__code__.co_name}
             implied = ["__qualname__", "__module__", *(name for name in usual if found[name] == usual[name])]
             found = {step: each for step, each in found.items() if step not in implied}
@@ -294,7 +294,7 @@ class ModuleObjects:
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
             is_initialized = is_class and _place_in(value, step) in self._initialized
             is_kept = is_pool or (is_initialized and graph.is_own_method(value, str(step), each))
-            if is_kept or (is_namespace and _is_left_alone(value, str(step), each, self.script)):
+            if is_kept or (is_namespace and is_left_alone(value, str(step), each, self.script)):
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
@@ -314,7 +314,7 @@ class ModuleObjects:
     def _state_of_cache(self, cached: Any) -> dict[Step, Any]:
         names = vars(cached).keys() & self.script.written if id(cached) in self.script.uses.written_into else ()
         found: dict[Step, Any] = {name: vars(cached)[name] for name in sorted(names)}
-        if type(cached.__wrapped__) is FunctionType and _has_constant_defaults(cached.__wrapped__):
+        if type(cached.__wrapped__) is FunctionType and has_constant_defaults(cached.__wrapped__):
             found["__wrapped__"] = cached.__wrapped__
         # The script may have changed the result, as in `get_settings().rate = 2`.
         is_named = _has_one_result(cached) and cached.__name__ in self.script.mentioned
@@ -342,15 +342,15 @@ class ModuleObjects:
             content = value.__qualname__
             found.names.add(content.partition(".")[0])
         elif kind == graph.FUNCTION:
-            content = value.__globals__["__name__"], None if _is_plain_def(value) else _marshalled(value.__code__)
+            content = value.__globals__["__name__"], None if is_plain_def(value) else _marshalled(value.__code__)
             if content[0] in SCRIPT_NAMES:
                 found.names |= bytecode.globals_used(value)
                 found.modules |= bytecode.imports(value.__code__, "")
         elif kind == graph.OBJECT and (self._setup_flags(node) or _is_live(value)):
             # The private parts that a library manages must stay consistent with each other.
             private, is_whole = {step for step in fields if str(step).startswith("_")}, False
-            own = set() if _is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
-            weak = receivers_in(value) if _is_of_library(value) else {}
+            own = set() if is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
+            weak = receivers_in(value) if is_of_library(value) else {}
             found.receivers = [it for each in weak.values() for it in each]
             found.receivers += files_in(value) if self._is_library_global(node) else []
             unsent = (private - own) | weak.keys()
@@ -411,17 +411,10 @@ def _flags_of(kind: type) -> frozenset[str]:
     return frozenset().union(*(effects.flags_set_once(each.__code__) for each in methods))
 
 
-def _is_of_library(value: Any) -> bool:
-    """Return whether an object is a library's function, or an instance of a library's class that has methods."""
-    if (kind := type(value)) is FunctionType:
-        return is_library(value.__globals__.get("__name__", ""))
-    return kind.__module__ not in _PLAIN_MODULES and kind.__name__ != "Namespace" and is_library(kind.__module__)
-
-
 def _may_be_marker(value: Any) -> bool:
     """Return whether a library may compare an object by its identity, as lark does with `Shift = Action("Shift")`."""
     kind: Any = type(value)
-    is_plain = layout.is_open(kind) and kind.__hash__ is object.__hash__ and _is_of_library(value)
+    is_plain = layout.is_open(kind) and kind.__hash__ is object.__hash__ and is_of_library(value)
     return is_plain and not layout.has_own_pickling(kind) and all(map(layout.is_atom, layout.fields_of(value).values()))
 
 
@@ -451,22 +444,8 @@ def _has_one_result(cached: Any) -> bool:
     return _has_run(cached) and not has_inputs
 
 
-def _is_defined_at_top(value: Any) -> bool:
-    module = getattr(value, "__module__", None)
-    is_there = module in sys.modules and vars(sys.modules[module]).get(getattr(value, "__qualname__", "")) is value
-    return is_there and may_be_user_module(str(module))
-
-
 def _is_library_name(function: FunctionType) -> bool:
     return is_library(str(function.__module__)) and by_value.is_importable(function)
-
-
-def _is_plain_def(function: FunctionType) -> bool:
-    """Return whether the code of the function's module describes the function completely, except for its cells."""
-    code, namespace = function.__code__, function.__globals__
-    is_own = function.__module__ == namespace.get("__name__") and may_be_user_module(function.__module__)
-    is_in_file = os.path.basename(code.co_filename) == os.path.basename(namespace.get("__file__") or "")
-    return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
 
 
 @layout.once_per_class
@@ -474,74 +453,8 @@ def _is_own_pool(kind: type) -> bool:
     return layout.is_of_executor(kind) and kind.__name__ in ("Executor", "Pool")
 
 
-@layout.once_per_class
-def _is_pool(kind: type) -> bool:
-    return any(it is Executor or ("imap_unordered" in vars(it) and is_library(it.__module__)) for it in kind.__mro__)
-
-
-def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
-    """Return whether an attribute of a module or class is part of its definition, and not of its state."""
-    kind, made_by = type(value), layout.library_name(type(value)).partition(".")[2]
-    is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
-    home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)
-    is_assigned = Place(home[0], home[1], name) in script_code.uses.assigned
-    if name in graph.SET_BY_PYTHON:
-        return not (is_assigned and name == "__doc__")
-    if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON:
-        return True
-    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
-        return not is_assigned
-    if _is_pool(kind):  # Calls cannot use the script's processes or threads.
-        return True
-    with suppress(ValueError):  # A file may have been detached.
-        if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:
-            return True  # A `with` statement has left it behind.
-    if is_module:
-        is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {home[0]}.{name}"
-        return is_submodule or not name.isidentifier()
-    is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
-    if not (is_reserved or kind in layout.DESCRIPTORS):
-        return False
-    if not (is_assigned or hasattr(kind, "__get__")):
-        return not _is_set_by_user(holder, name, script_code)
-    if id(value) in script_code.uses.written_into and (kind is FunctionType or kind in layout.DESCRIPTORS):
-        return False
-    functions = layout.functions_in(value).values() or [value]
-    return all(_is_as_defined(each, holder, name, is_assigned=is_assigned) for each in functions)
-
-
-def _is_as_defined(method: Any, holder: type, name: str, *, is_assigned: bool) -> bool:
-    """Return whether a worker's import gives a class the same special method, or the same function in a descriptor."""
-    if type(method) is not FunctionType or not is_user_scope(method.__globals__):
-        return not is_assigned
-    if method.__globals__["__name__"] != holder.__module__:
-        return False
-    if (code := method.__code__).co_qualname == f"{holder.__qualname__}.{name if is_assigned else code.co_name}":
-        return not _has_constant_defaults(method)
-    # Any other function may come from a decorator, or from a library such as `dataclasses`.
-    is_put_there = _is_defined_at_top(method) or (_is_plain_def(method) and vars(holder).get(name) is method)
-    return not (is_assigned or is_put_there)
-
-
-def _has_constant_defaults(function: FunctionType) -> bool:
-    """Return whether a function's defaults may be settings. A mutable one may be a cache, which a worker fills."""
-    defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-    are_constant = all(layout.is_atom(it) or issubclass(type(it), type | Enum | PurePath) for it in defaults)
-    return bool(defaults) and are_constant and _is_plain_def(function)
-
-
-def _is_set_by_user(holder: type, name: str, script_code: ScriptCode) -> bool:
-    """Return whether the user's code, and not a library, may have created an attribute of a class."""
-    if script_code.is_assigned_by_user(name):
-        return True
-    # A string may also be used to read what a library has stored, as in `hasattr(kind, "__table__")`.
-    if name not in script_code.strings or any(name in vars(it) and is_library(it.__module__) for it in holder.__mro__):
-        return False
-    return not any(map(_is_of_library, [value := vars(holder).get(name), *layout.objects_in(value)]))
-
-
 def _is_live(value: Any) -> bool:
     """Return whether an object is a resource, such as a pool, which cannot be rebuilt from its fields."""
     if not layout.is_open(type(value)) or type(value) in layout.WEAK_DICTS:
         return True
-    return _is_of_library(value) and not trial_copies.digest(value, lambda it: issubclass(type(it), NAMED) or None)
+    return is_of_library(value) and not trial_copies.digest(value, lambda it: issubclass(type(it), NAMED) or None)
