@@ -90,3 +90,16 @@ def test_each_of_many_globals_may_contain_all_earlier_ones(tmp_path):
 def test_a_warning_filter_keeps_all_of_its_categories(tmp_path):
     before = "import warnings; warnings.simplefilter('ignore', (FutureWarning, UserWarning))"
     check(tmp_path, "", before, "warnings.warn('unwanted')")
+
+
+def test_a_constructor_with_an_effect_does_not_run_again_in_the_script(tmp_path):
+    (tmp_path / "lab.py").write_text("""
+MADE = []
+def note(text): MADE.append(text)
+class Name(str):
+    def __new__(cls, text): return note(text) or super().__new__(cls, text)
+class Alias(Name):
+    def __new__(cls, text): return super().__new__(cls, text)
+NAMES = Name("a"), Alias("b")
+""")
+    assert script(tmp_path, SCRIPT.format(before="", call="lab.MADE")).stdout == "['a', 'b']\n" * 2

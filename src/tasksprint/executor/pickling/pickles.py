@@ -163,6 +163,8 @@ class Pickler(by_value.Pickler):
             return self._future(value)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
+        if kind.__module__ == "sys" and vars(sys).get(kind.__name__) is value:  # `float_info` hides its own class.
+            return getattr, (sys, kind.__name__)
         if by_value.is_pipe(kind) and (lent := self._lent(value)) is not NotImplemented:
             return lent
         if issubclass(kind, by_value.NAMED):

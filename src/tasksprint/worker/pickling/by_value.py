@@ -79,8 +79,6 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return typing.NewType, (value.__name__, value.__supertype__), vars(value)
         if id(value) in _SENTINELS:  # The dataclasses module compares its sentinels by identity.
             return getattr, (dataclasses, _SENTINELS[id(value)])
-        if kind.__module__ == "sys" and vars(sys).get(kind.__name__) is value:  # `float_info` hides its own class.
-            return getattr, (sys, kind.__name__)
         if kind.__name__ in _GLOBAL_GENERATORS:
             return reduce_generator(value)
         if kind.__name__ == "ndarray" and kind.__module__ == "numpy" and not value.flags.writeable:

@@ -53,7 +53,9 @@ def reduce_state(value: Any) -> Any:
     `pickle` passes the contents of a tuple, a number or a string to `__new__`. That of a subclass may expect something
     else, as in `def __new__(cls, *items)`, and is then bypassed.
     """
-    if (base := _immutable_base(kind := type(value))) is None:
+    if (kind := type(value)).__module__ == "sys" and vars(sys).get(kind.__name__) is value:
+        return getattr, (sys, kind.__name__)
+    if (base := _immutable_base(kind)) is None:
         return by_value.reduce_lock(value)
     (contents,) = base.__getnewargs__(value)
     with suppress(Exception):
@@ -64,13 +66,23 @@ def reduce_state(value: Any) -> Any:
 
 @layout.once_per_class
 def _immutable_base(kind: type) -> Any:
-    """Return the built-in base of a user's class that has its own `__new__`, but no pickling of its own."""
+    """Return the built-in base of a user's class that has a `__new__` without effects, and no pickling of its own."""
     owners = layout.pickling_owners(kind) if type(kind.__new__) is FunctionType else []
     if owners and "_make" in vars(owners[0]) and kind.__new__ is not owners[0].__new__:  # Its base is a named tuple.
         del owners[0]
     if owners not in ([tuple], [str], [bytes], [int], [float]) or kind in copyreg.dispatch_table:
         return None
-    return None if layout.library_name(kind) or _records_instances(kind) else owners[0]
+    return None if layout.library_name(kind) or any(map(_may_act_when_created, kind.__mro__)) else owners[0]
+
+
+def _may_act_when_created(kind: type) -> bool:
+    """Return whether a class's `__new__` changes something, or uses a function or a mutable global that may."""
+    if type(new := kind.__new__) is not FunctionType:
+        return False
+    found = effects.of(new.__code__)
+    used: Any = (new.__globals__[each.path[0]] for each in found if each.path[0] in new.__globals__)
+    has_statement = any(each.action == effects.DROPS for each in found)
+    return has_statement or _records_instances(kind) or any(map(layout.has_identity, map(type, used)))
 
 
 class _ContentsPickler(Pickler):
