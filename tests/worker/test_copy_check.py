@@ -321,6 +321,36 @@ def test_a_copy_is_faithful_and_another_value_is_not_interchangeable(text):
     assert not is_interchangeable(one, copy_of(other), budget=10**6)
 
 
+class Held:
+    def __init__(self, value):
+        self.value = value
+
+
+@pytest.mark.parametrize(
+    "holder", ["{0}", "[{0}]", "{{{0}, 'a'}}", "{{({0}, 1), ({1}, 2)}}", "{{Held({0}), Held({1})}}"]
+)
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ("Held", "Progress"),
+        ("lost", "copy_of"),
+        ("math.sin", "cmath.sin"),
+        ("functools.cache(lost)", "functools.cache(copy_of)"),
+        ("0.0", "-0.0"),
+        ("frozenset([1, 2.0])", "frozenset([1.0, 2])"),
+        ("datetime.date(2000, 1, 1)", "datetime.date(2000, 1, 2)"),
+        ("Held(Held(Held(Held(1))))", "Held(Held(Held(Held(2))))"),
+        ("Held(0)", "object.__new__(Held)"),
+    ],
+)
+def test_only_equal_values_are_interchangeable_in_any_container(holder, one, other):
+    modules = {name: __import__(name) for name in ("math", "cmath", "functools")}
+    first, same, changed = (eval(holder.format(each, one), globals() | modules) for each in (one, one, other))
+    assert is_interchangeable(first, same, budget=10**6)
+    assert not is_interchangeable(first, changed, budget=10**6)
+    assert not is_interchangeable(changed, first, budget=10**6)
+
+
 class Progress:
     """Another thread counts in it while it is being checked. Pickling stands in for that thread."""
 

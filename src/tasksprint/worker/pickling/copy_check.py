@@ -11,11 +11,12 @@ The walk is breadth first, so a small budget is spent near the root, where most 
 
 from __future__ import annotations
 
+import marshal
 import sys
-from collections import OrderedDict, deque
-from collections.abc import Callable, Collection, Iterable
+from collections import ChainMap, OrderedDict, deque
+from collections.abc import Callable, Collection, Iterable, MutableMapping
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import islice
 from pathlib import PurePath
 from types import (
@@ -31,8 +32,16 @@ from types import (
 )
 from typing import Any, NamedTuple, cast
 
-from tasksprint.worker.pickling import blobs, transient
-from tasksprint.worker.pickling.layout import MISSING, is_native, own_dict, signature
+from tasksprint.worker.pickling import blobs, by_value, transient
+from tasksprint.worker.pickling.layout import (
+    MISSING,
+    is_native,
+    is_same_atom,
+    library_name,
+    own_dict,
+    pickling_owners,
+    signature,
+)
 
 BUDGET_OBJECTS = 20_000
 BYTES_PER_OBJECT = 4_096  # Comparing this much memory costs about as much as visiting one object,
@@ -82,7 +91,9 @@ def is_interchangeable(one: Any, other: Any, *, budget: int) -> bool:
 
     A copy has the code, the types and the order of its original, so `compare` does not spend time on those.
     """
-    walk = _Walk(budget, None, is_exact=True, is_ordered=issubclass(type(one), _CONTAINERS))
+    walk = _Walk(
+        budget, None, is_exact=True, is_ordered=issubclass(type(one), (*_CONTAINERS, MappingProxyType, partial))
+    )
     walk.run(one, other)
     return walk.budget >= 0 and not walk.lost and not walk.opaque and not compare(other, one).lost
 
@@ -92,6 +103,8 @@ def _definition(value: Any) -> Any:
     kind = type(value)
     if kind is MethodType:
         return _definition(value.__func__)
+    if kind is by_value.CachedFunction:
+        return _definition(vars(value).get("__wrapped__")), value.cache_info().maxsize
     return signature(value), value.__code__ if kind is FunctionType else kind is BuiltinFunctionType and value.__name__
 
 
@@ -170,6 +183,12 @@ def is_blank(value: Any) -> bool:
     return value is MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
 
 
+def _is_users_attribute(kind: type, name: Any) -> bool:
+    """Return whether it matters that an instance has an attribute at all, even if that is blank."""
+    is_users = library_name(kind) in ("", "types.SimpleNamespace", "argparse.Namespace")
+    return is_users and all(map(is_native, pickling_owners(kind))) and not transient.is_cache(kind, name)
+
+
 def _is_pointer(value: Any) -> bool:
     """Return whether a compiled object's member may be an address, as in shapely. A lost number is usually small."""
     return type(value) is int and 1 << 20 < value < 1 << 48 and not value % 8
@@ -212,7 +231,7 @@ class _Walk:
         self.opaque: list[Path] = []
         self._visit = visit
         self._queue: deque[tuple[Any, Any, Path, int]] = deque()
-        self._seen: dict[tuple[int, int], tuple[Any, Any]] = {}  # Keeping the objects reserves their `id`.
+        self._seen: MutableMapping[tuple[int, int], tuple[Any, Any]] = {}  # Keeping the objects reserves their `id`.
         self._path: Path = None  # The path of the pair that is being compared,
         self._computed = 0  # and the number of descriptors in a row that have computed it.
 
@@ -231,7 +250,8 @@ class _Walk:
         kind = type(old)
         self.budget -= 1
         if type(kind) is type and kind in blobs.SIMPLE:
-            if kind is not type(new) or (old != new and (old == old or new == new)):
+            is_equal = kind is type(new) and (old == new or (old != old and new != new))
+            if not is_equal or (self._is_exact and not old and not is_same_atom(old, new)):  # Such as 0.0 and -0.0.
                 self.lost.append(path)
         elif self.budget >= 0 and (key := (id(old), id(new))) not in self._seen:
             self._seen[key] = old, new
@@ -252,12 +272,12 @@ class _Walk:
 
     def _compare(self, old: Any, new: Any) -> None:
         kind: Any = type(old)
+        if self._is_exact and _definition(old) != _definition(new):
+            self._differs()
+            return
         if transient.is_handle(kind) and (is_native(kind) or not self._is_exact):
             if transient.state_of_handle(old) != transient.state_of_handle(new):
                 self._differs()
-            return
-        if self._is_exact and _definition(old) != _definition(new):
-            self._differs()
             return
         if issubclass(kind, type) or kind.__name__ != type(new).__name__:
             self._other_type(old, new)
@@ -275,6 +295,8 @@ class _Walk:
             for name, each in list(islice(attributes.items(), self._affordable(len(attributes)))):
                 if name not in derived:
                     self._attribute(kind, each, others.get(name, MISSING), name)
+            for name in others.keys() - attributes.keys() - derived if self._is_exact else ():
+                self._attribute(kind, MISSING, others[name], name)
         if layout.slots and kind not in (FunctionType, MethodType, FrameType) and not _is_from(kind, "numpy", "dtype"):
             descriptors = _layout(cast(type, type(new))).slots
             for name, descriptor in layout.slots.items():
@@ -299,6 +321,8 @@ class _Walk:
             self._differs()
 
     def _attribute(self, kind: type, old: Any, new: Any, name: Any) -> None:
+        if self._is_exact and (old is MISSING) != (new is MISSING) and _is_users_attribute(kind, name):
+            self._differs()
         if old is new or old is MISSING or (is_blank(old) and (new is MISSING or name == "_fill_value")):
             return
         if new is None and type(old) in (int, float) and not self._is_exact and transient.is_reset(kind, name):
@@ -326,7 +350,7 @@ class _Walk:
         elif issubclass(kind, _VIEWS):
             self._sequence(old, new, len(old), len(new))
         elif kind is MappingProxyType:
-            self._mapping(old.items(), new.items(), is_ordered=False)
+            self._mapping(old.items(), new.items(), is_ordered=self._is_ordered)
         elif kind is FunctionType:
             for name in ("__defaults__", "__kwdefaults__", "__closure__"):
                 self._part(getattr(old, name), getattr(new, name), _ATTRIBUTE, name)
@@ -350,7 +374,12 @@ class _Walk:
 
     def _are_flat_and_equal(self, old: Any, new: Any) -> bool:
         is_equal = _is_flat(old) and _is_flat(new) and old == new
-        return is_equal and not (self._is_exact and list(map(type, old)) != list(map(type, new)))
+        if not (is_equal and self._is_exact):
+            return bool(is_equal)
+        # `==` does not tell 1 from 1.0, or 0.0 from -0.0.
+        if type(old) is not list:
+            new = [*map(dict(zip(new, new, strict=True)).get, old)]
+        return marshal.dumps([*old], 2) == marshal.dumps(new, 2)
 
     def _sequence(self, old: Iterable[Any], new: Iterable[Any], length: int, new_length: int) -> None:
         if length != new_length:
@@ -392,11 +421,18 @@ class _Walk:
         self.budget -= len(old) // SCALARS_PER_OBJECT
         if self._are_flat_and_equal(old, new) or self._affordable(len(old)) < len(old):
             return
+        matched = set(map(id, old)).intersection(map(id, new))
+        copies = {each: each for each in new} if self._is_exact else {}
+        for each in (it for it in old if copies and it in copies):
+            self._part(each, copies[each], _ITEM, each)
+            matched |= {id(each), id(copies[each])}
         groups: dict[str, tuple[list[Any], list[Any]]] = {}
         for side, members in enumerate((old, new)):
-            for each in members:
+            for each in (it for it in members if id(it) not in matched):
                 groups.setdefault(_summary(each), ([], []))[side].append(each)
-        # Members with equal summaries cannot be told apart, and are not compared further.
+        if self._is_exact and not all(self._have_partners(*each) for each in groups.values() if each[0][1:]):
+            self._differs()
+        # In a copy, members with equal summaries are not compared further.
         pairs = [(olds[0], news[0]) for olds, news in groups.values() if len(olds) == len(news) == 1]
         olds = [each for olds, news in groups.values() if len(olds) != len(news) for each in olds[len(news) :]]
         news = [each for olds, news in groups.values() if len(olds) != len(news) for each in news[len(olds) :]]
@@ -404,6 +440,21 @@ class _Walk:
             self._part(each, other, _ITEM, each)
         if len(olds) > 1 and old != new:
             self._differs()
+
+    def _have_partners(self, olds: list[Any], news: list[Any]) -> bool:
+        """Return whether each of some members of a set is known to equal a different one of the other set."""
+
+        def are_equal(one: Any, other: Any) -> bool:
+            walk = _Walk(self.budget, None, is_exact=True, is_ordered=self._is_ordered)
+            walk._seen = ChainMap({}, self._seen)  # A member may lead back to its set.
+            walk.run(one, other)
+            self.budget = walk.budget - SCALARS_PER_OBJECT
+            return not (walk.lost or walk.opaque)
+
+        left = {id(each): each for each in news}
+        for each in olds:
+            left.pop(next((key for key, it in left.items() if self.budget >= 0 and are_equal(each, it)), 0), None)
+        return not left
 
     def _array(self, old: Any, new: Any) -> None:
         numpy = sys.modules["numpy"]

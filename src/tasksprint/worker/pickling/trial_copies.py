@@ -264,12 +264,9 @@ def overwrite(own: Any, copy: Any) -> bool:
     if kind is not type(copy) or not layout.has_identity(kind) or shared_memory.is_in_file(own):
         return False
     with suppress(Exception):
+        fields = layout.fields_of(copy)
         if layout.is_open(kind):
-            fields = layout.fields_of(copy)
             layout.set_items(own, fields)
-            for step in {**layout.fields_of(own), **fields}:
-                if isinstance(step, str):
-                    layout.set_field(own, step, fields.get(step, layout.MISSING))
         elif isinstance(own, set):
             own.clear()
             own.update(copy)
@@ -284,5 +281,7 @@ def overwrite(own: Any, copy: Any) -> bool:
             own.__setstate__(copy.__getstate__())
         else:
             return False
+        for step in (it for it in {**layout.fields_of(own), **fields} if isinstance(it, str)):
+            layout.set_field(own, step, fields.get(step, layout.MISSING))
         return True
     return False
