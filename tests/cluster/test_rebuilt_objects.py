@@ -78,6 +78,16 @@ def test_a_dict_whose_items_are_its_attributes_stays_so(tmp_path, name):
     check(tmp_path, VALUES, f"{name} = lab.Options(rate=1)", f"{name}.rate, {name}.update(rate=2), {name}.rate")
 
 
+@pytest.mark.parametrize("base", ["set", "collections.deque", "bytearray"])
+def test_a_container_that_is_changed_in_place_gets_its_attributes_too(tmp_path, base):
+    module = f"import collections\nclass Tags({base}): pass\nTAGS = Tags([1])"
+    check(tmp_path, module, "lab.TAGS.limit = 0", "lab.TAGS, vars(lab.TAGS)")
+
+
+def test_a_key_may_change_only_its_type(tmp_path):
+    check(tmp_path, "RATES = {1: 'a'}", "lab.RATES = {1.0: 'a'}", "lab.RATES")
+
+
 def test_a_class_need_not_have_a_module(tmp_path):
     check(tmp_path, "class Made: __module__ = None\nVALUE = Made()", "lab.VALUE.rate = 2", "lab.VALUE.rate")
 

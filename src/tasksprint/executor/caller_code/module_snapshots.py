@@ -21,6 +21,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.item_order import labels_of
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
@@ -164,6 +165,7 @@ class ModuleSnapshots:
             imports_late=script.imports_late(),
             configured=known.configured,
             virtual_subclasses=known.virtual_subclasses,
+            orders=self._orders(records),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -175,6 +177,19 @@ class ModuleSnapshots:
             hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))
         data = pickle.dumps(snapshot, blobs.PROTOCOL) + pickle.dumps(tuple(hints), blobs.PROTOCOL)
         return data, self._uploads_of(records.values())
+
+    def _orders(self, records: Mapping[int, Record]) -> dict[int, list[int]]:
+        """Label the keys of dicts that are not atoms, and the items of lists that hold what cannot be sent."""
+        nodes, found = self._objects.nodes, {}
+        holders = {number for number, each in records.items() if each.kind == graph.OPAQUE}
+        while parents := {records[each].parent for each in holders if each in records} - holders:
+            holders |= parents
+        for number, record in (it for it in records.items() if it[1].kind == graph.OBJECT and 1 in it[1].fields):
+            if number in holders or not issubclass(type(nodes[number].value), list):
+                items = (each for step, each in record.fields.items() if type(step) is int)
+                values = [nodes[each[0]].value if type(each) is list else each for each in items]
+                found[number] = labels_of(nodes[number].value, values)
+        return found
 
     def _file_of(self, handle: Any) -> str:
         """Return the path by which a worker finds an object, or "" if it would lack an attribute of the script's."""

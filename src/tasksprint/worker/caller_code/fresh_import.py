@@ -19,6 +19,7 @@ from xxhash import xxh3_128_hexdigest
 from tasksprint.basics.atomic_files import replacing
 from tasksprint.sdk.inheritance import python_options
 from tasksprint.worker import lifecycle
+from tasksprint.worker.caller_code import item_order
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.import_state import ImportState
@@ -56,9 +57,10 @@ def read(
     inputs: ImportInputs | None = None,
     hash_seed: int = 0,
     state: ImportState | None = None,
+    orders: Mapping[Route, list[int]] = {},
 ) -> Imported:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
-    state = state or ImportState({})
+    state, inputs = state or ImportState({}), inputs or ImportInputs(set(code.modules))
     command = [sys.executable, *python_options(), "-P", "-c", _PROGRAM]
     variables = {**environment, "PYTHONHASHSEED": str(hash_seed)}
     # With one seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
@@ -69,9 +71,7 @@ def read(
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
             child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
-            child.stdin.write(
-                pickle.dumps((routes, code, sys.argv, is_worker, state, inputs or ImportInputs(set(code.modules))))
-            )
+            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, state, inputs, orders)))
         return Imported(*pickle.load(child.stdout))
     return Imported()
 
@@ -107,7 +107,7 @@ def _shared(path: Path) -> _Shared:
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    routes, code, sys.argv[:], is_worker, state, inputs = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker, state, inputs, orders = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
     output, required = os.dup(1), list[str]()
     os.dup2(2, 1)  # A module may print.
@@ -127,6 +127,9 @@ def answer() -> None:
     read = [*inputs.files], inputs.variables, required
     seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(it.values(), 0) for name, it in inputs.hashing.items()}
     seen |= {graph.REFUSED: {}} if inputs.has_refused else {}
+    for route in sorted(orders, key=len):
+        if issubclass(type(found := layout.value_at(route)), dict):
+            item_order.arrange(found, orders[route])
     with open(output, "wb") as stream:
         pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.

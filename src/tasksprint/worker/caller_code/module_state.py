@@ -233,6 +233,7 @@ class ModuleState:
                 is_free = self._own.number_of(found) is None
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
                     self._own.bind(number, found)
+                    self._own_values.arrange(number, found)
         self._locate_files([root, *numbers])
         self._obtain(root)
         self._compared.add(root)
@@ -577,11 +578,14 @@ class ModuleState:
         value = self._objects[number]
         changed = {step: each for step, each in new.items() if each is not own.get(step, MISSING)}
         keys, own_keys = ([step for step in each if isinstance(step, tuple)] for each in (new, own))
-        if any(isinstance(step, int) for step in changed) or (order is not None and keys != own_keys):
+        has_other_keys = order is not None and not layout.is_same_atom(keys, own_keys)
+        if has_other_keys or any(isinstance(step, int) for step in changed):
             order = {**dict.fromkeys(order or self._applied[number].fields), **own, **new}
             layout.set_items(
                 value, {step: it for step in order if (it := new.get(step, own.get(step, MISSING))) is not MISSING}
             )
+            # A key that has lost its step may now have a position instead, so it must not be deleted.
+            changed = {step: each for step, each in changed.items() if isinstance(step, str)}
         for step, each in changed.items():
             if not isinstance(step, int):
                 with suppress(AttributeError, TypeError):  # An attribute of a class may be read-only.

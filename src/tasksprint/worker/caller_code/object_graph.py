@@ -161,6 +161,7 @@ class Hints(NamedTuple):
     # The parts of libraries that it has configured, each with the function that it has called and its `outline`.
     configured: Mapping[Route, tuple[str, dict[int, int]]] = {}
     virtual_subclasses: Sequence[tuple[Route, Route]] = ()  # A library's abstract class, and one registered with it.
+    orders: Mapping[int, list[int]] = {}  # The labels of some containers' items. See `item_order`.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -30,6 +30,7 @@ from itertools import count
 from pathlib import PurePath
 from typing import Any
 
+from tasksprint.worker.caller_code import item_order
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_state import ImportState
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records, fingerprint
@@ -133,6 +134,31 @@ class OwnValues:
         self._own_fields.update([route] if is_own else ())
         return is_own
 
+    def arrange(self, number: int, container: Any) -> None:
+        """Give a container the script's order. A list gets it only if nothing but chance can explain its own."""
+        labels = self.records.hints.orders.get(number)
+        if labels and (
+            not issubclass(type(container), list) or self._is_shuffled(number, list.copy(container), labels)
+        ):
+            item_order.arrange(container, labels)
+
+    def _is_shuffled(self, number: int, items: list[Any], labels: list[int]) -> bool:
+        own, route = item_order.labels_of(items, items), self.users.route_of(number)
+        if own == labels or sorted(own) != sorted(labels) or route[0] not in self.code.modules:
+            return False
+        moved: list[Difference] = []
+        for at in (at for at, label in enumerate(labels) if label != own[at]):
+            item, other = items[at], items[own.index(labels[at])]
+            marks = item_order.marks_of(item).items() - item_order.marks_of(other).items()
+            fields = [Difference(number, (*route, at), step, layout.follow(item, [step]), None) for step, _ in marks]
+            # Two items also seem to have changed places if the script has swapped their attributes.
+            if fields and all(self.changes.is_written(it) or self.changes.may_be_changed(it) for it in fields):
+                return False
+            moved += fields
+        if self.is_like_script() or not self._is_asked(route[:2]):
+            return True
+        return any(_field(self._imported(None, 1), it.route, it.step) != fingerprint(it.own) for it in moved)
+
     def _outlasts_late_import(self, field: Difference) -> bool:
         """Return whether this worker keeps a change that it has made before the script imported the module.
 
@@ -225,7 +251,7 @@ class OwnValues:
     def _is_own_by_imports(self, field: Difference) -> bool:
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
-        is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
+        is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field.top_route))
         is_blank = own is layout.MISSING or (own is None and self.changes.may_assign(field.full_route))
         # A key that the code spells out is the same in each import, so a script that lacks it has deleted it.
         lacks_key = is_local and other is layout.MISSING and type(step) is tuple
@@ -248,7 +274,7 @@ class OwnValues:
             return False
         here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
         if here is None or (here != present and graph.REFUSED in imported):  # Only the module's source is left.
-            if not (is_asked or self._is_asked(field)):
+            if not (is_asked or self._is_asked(field.top_route)):
                 return False
             if here in (None, there) and not trial_copies.is_generator(own):
                 here, there = present, there if is_unchanged and not is_local else None
@@ -341,11 +367,11 @@ class OwnValues:
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
 
-    def _is_asked(self, field: Difference) -> bool:
+    def _is_asked(self, top: Route) -> bool:
         from tasksprint.worker.caller_code.machine_queries import MachineQueries
 
         self._queries = self._queries or MachineQueries(self.code)
-        return bool(self._queries.is_asked(field.top_route))
+        return bool(self._queries.is_asked(top))
 
     def _is_of_machine(self, field: Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
@@ -380,6 +406,7 @@ class OwnValues:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             options["state"] = ImportState(self._assigned_early) if has_state else ImportState({}, libraries=())
+            options["orders"] = {self.users.route_of(it): each for it, each in self.records.hints.orders.items()}
             self._imports[key] = read_once(graph.routes(records), self.code, variables, **options)
         return self._imports[key]
 
