@@ -4,6 +4,7 @@ import pytest
 from tests.cluster.running import script
 
 from tasksprint.worker.caller_code.module_state import DEPTH_MAX
+from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
 
 SCRIPT = """
 import lab, tasksprint
@@ -15,7 +16,7 @@ print(look())
 """
 GRAPH = """
 class Node:
-    def __init__(self, name, edges): self.name, self.edges = name, edges
+    def __init__(self, name, edges): self.edges, self.name = edges, name
     def __hash__(self): return hash(self.name)
     def __eq__(self, other): return self.name == other.name
 NODES, RANKS = [], {}
@@ -58,7 +59,7 @@ def check(folder, module, before, call):
 
 @pytest.mark.parametrize(("kind", "size"), [("dict", 3), ("set", 3), ("set", 3 * DEPTH_MAX)])
 def test_the_keys_in_a_cycle_have_their_hashes(tmp_path, kind, size):
-    call = "[node in lab.NODES[at - 1].edges for at, node in enumerate(lab.NODES)]"
+    call = "[node in lab.NODES[at - 1].edges for at, node in enumerate(lab.NODES)], [*vars(lab.NODES[-1])]"
     check(tmp_path, GRAPH, f"lab.ring({size}, {kind})", call)
 
 
@@ -82,6 +83,20 @@ def test_a_dict_whose_items_are_its_attributes_stays_so(tmp_path, name):
 def test_a_container_that_is_changed_in_place_gets_its_attributes_too(tmp_path, base):
     module = f"import collections\nclass Tags({base}): pass\nTAGS = Tags([1])"
     check(tmp_path, module, "lab.TAGS.limit = 0", "lab.TAGS, vars(lab.TAGS)")
+
+
+@pytest.mark.parametrize("size", [3, CONTAINER_ITEMS, CONTAINER_ITEMS + 1, 10 * CONTAINER_ITEMS])
+@pytest.mark.parametrize("kind", ["list", "set"])
+def test_containers_that_a_function_has_filled_share_their_items(tmp_path, kind, size):
+    module = f"""
+class Row: pass
+ROWS, CHOSEN = None, set()
+def load():
+    global ROWS
+    ROWS = {kind}(Row() for _ in range({size}))
+    CHOSEN.update(list(ROWS)[:2])
+"""
+    check(tmp_path, module, "lab.load()", "len(lab.CHOSEN.intersection(lab.ROWS))")
 
 
 def test_a_key_may_change_only_its_type(tmp_path):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import marshal
 import sys
 import threading
-from collections import Counter, deque
-from collections.abc import Container, Hashable
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Container, Hashable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -36,6 +36,7 @@ from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _REFERENCE = "reference"
+_CONTAINERS = list, dict, set, deque, Counter, OrderedDict, defaultdict
 
 
 @dataclass(slots=True)
@@ -129,6 +130,27 @@ class ModuleObjects:
         if trial_copies.digest(self.nodes[leaf].value, visit):  # A leaf that cannot be pickled is not sent at all.
             for each in found:
                 self._number(each, leaf, "")
+
+    def join(self, leaves: Iterable[int]) -> dict[int, list[int]]:
+        """Find the containers of a module that share items, which their separate pickles would duplicate.
+
+        Return each group under the number of a new leaf, which has the contents of all its containers.
+        """
+        groups, holders = dict[int, list[int]](), dict[tuple[int, int], int]()
+        for number in (it for it in leaves if type(self.nodes[it].value) in _CONTAINERS):
+            node, groups[number] = self.nodes[number], [number]
+            items = (it for it in layout.objects_in(node.value) if id(it) not in self.numbers)
+            copied = (it for it in items if layout.has_identity(type(it)) and not issubclass(type(it), NAMED))
+            for other in {holders.setdefault((node.root, id(it)), number) for it in copied}:
+                smaller, larger = sorted([groups[other], groups[number]], key=len)
+                if smaller is not larger:
+                    larger += smaller
+                    groups |= dict.fromkeys(smaller, larger)
+        found = {}
+        for group in (each for number, each in groups.items() if each[1:] and each[0] == number):
+            contents, root = [self.nodes[each].value.copy() for each in group], self.nodes[group[0]].root
+            found[self._add(NumberedObject(contents, graph.LEAF, -1, "", root, key=id(contents)))] = group
+        return found
 
     def forget(self, number: int) -> None:
         node = self.nodes.pop(number)

@@ -10,6 +10,7 @@ import os
 import pickle
 import sys
 from collections.abc import Iterable, Mapping
+from itertools import islice
 from types import FunctionType
 from typing import Any
 
@@ -55,6 +56,7 @@ class ModuleSnapshots:
         self._base: dict[int, Described] = {}
         self._changes: dict[int, Described] = {}
         self._linked: dict[str, list[int]] = {}  # The objects that each global of the script refers to.
+        self._joined: dict[int, list[int]] = {}  # See `ModuleObjects.join`.
         self._uploads: dict[int, Shared] = {}  # By the number of the upload.
         self._watches = watches.Watches()
         # The user modules and the script's globals to which the snapshot refers.
@@ -166,6 +168,7 @@ class ModuleSnapshots:
             configured=known.configured,
             virtual_subclasses=known.virtual_subclasses,
             orders=self._orders(records),
+            joined=self._joined,
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -236,6 +239,10 @@ class ModuleSnapshots:
                 waiting += [*found.parts, found.record.parent]
                 self._base_modules |= found.modules
                 self._base_names |= found.names
+        new = islice(self._base.items(), size, None) if self._owner and len(self._base) > size else ()
+        sent = (number for number, it in new if it.record.kind == graph.LEAF and it.record.content[1] is not None)
+        for number, group in self._objects.join(sent).items():
+            self._base[number], self._joined[number] = self._described(number, None, is_wanted=True), group
         self.version += len(self._base) > size
         return len(self._base) > size
 

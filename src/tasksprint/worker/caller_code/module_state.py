@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
-from itertools import islice, takewhile
+from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -236,7 +236,21 @@ class ModuleState:
                     self._own_values.arrange(number, found)
         self._locate_files([root, *numbers])
         self._obtain(root)
+        self._share_items({*numbers})
         self._compared.add(root)
+
+    def _share_items(self, numbers: set[int]) -> None:
+        """Make the containers that have got copies of the script's items share those, as they do in the script.
+
+        An unchanged container keeps this worker's items, because objects outside its group may hold them too.
+        """
+        for whole, group in self._records.hints.joined.items():
+            present = (it for it in group if it in numbers and it in self._objects and it not in self._records.changes)
+            copied = {it for it in present if it in self._own.rewinders or not self._own.is_original(it)}
+            with suppress(_Unavailable):
+                for number, copy in zip(group, self._obtain(whole), strict=True) if len(copied) > 1 else ():
+                    if number in copied:
+                        trial_copies.overwrite(self._objects[number], copy)
 
     def _locate_files(self, numbers: list[int]) -> None:
         """Find the open files and databases that the script has moved, among the fields of these records' objects."""
@@ -286,8 +300,6 @@ class ModuleState:
             raise
         if self._depth > DEPTH_MAX:
             self._deferred.append(number)
-            for step, item in takewhile(lambda it: type(it[1]) is not list, record.fields.items()):
-                self._set_early(number, step, item)
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
@@ -563,6 +575,7 @@ class ModuleState:
         """Set an attribute of a new object before the later ones, which may have that object as a key."""
         is_hashed = number in self._own.built and type(type(self._objects[number]).__hash__) is FunctionType
         if is_hashed and type(step) is str and new is not MISSING:
+            layout.own_dict(self._objects[number]).pop(step, None)  # This restores the order of the attributes.
             layout.set_field(self._objects[number], step, new)
 
     def _skip_unsent_items(self, number: int, new: dict[Step, Any]) -> None:
@@ -702,8 +715,11 @@ class ModuleState:
 
 
 def _new_instance(kind: Any, record: Record) -> Any:
-    """Create an empty instance. If its class has `self.__dict__ = self`, its items are its attributes here too."""
+    """Create an instance with only the atoms that its hash may need, since a cycle may use it as a key at once."""
     made = layout.new_empty(kind)
+    for step, item in record.fields.items() if type(kind.__hash__) is FunctionType else ():
+        if type(step) is str and type(item) is not list:
+            layout.set_field(made, step, item)
     if issubclass(kind, dict) and _is_own_dict(kind):
         fields = record.fields  # The constructor may not have run that line.
         if {(it,) for it in fields if type(it) is str} == {it for it in fields if type(it) is not str}:
@@ -713,6 +729,7 @@ def _new_instance(kind: Any, record: Record) -> Any:
 
 @layout.once_per_class
 def _is_own_dict(kind: type) -> bool:
+    """Return whether a constructor has the line `self.__dict__ = self`."""
     codes = (it.__code__ for base in kind.__mro__ if type(it := vars(base).get("__init__")) is FunctionType)
     stores = (each for code in codes for each in effects.of(code) if each.path[1:] == ("__dict__",))
     return any(each.arguments == (each.path[:1],) for each in stores)

@@ -162,6 +162,7 @@ class Hints(NamedTuple):
     configured: Mapping[Route, tuple[str, dict[int, int]]] = {}
     virtual_subclasses: Sequence[tuple[Route, Route]] = ()  # A library's abstract class, and one registered with it.
     orders: Mapping[int, list[int]] = {}  # The labels of some containers' items. See `item_order`.
+    joined: Mapping[int, list[int]] = {}  # The leaves that share items, by the leaf that has the contents of them all.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
