@@ -1,4 +1,4 @@
-"""A change to a method of a module's class arrives, whatever the kind of method and whoever makes the change."""
+"""Changes to each kind of method of a module's class, made by the script or by a function that it calls."""
 
 import json
 from itertools import product
@@ -94,7 +94,8 @@ def test_on_another_machine_a_default_is_the_scripts_unless_it_asks_about_the_ma
     text = "import functools, os\nsame = lambda it: it\ntry: RATE = int(open('rate.txt').read())\n"
     text += "except OSError: RATE = 1\nUSES = []\ndef look(): return [use() for use in USES]\n"
     cases = [(kind, "RATE", "7") for kind in KINDS]
-    cases += [(kind, "os.getcwd()", "os.getcwd()") for kind in KINDS if kind != "plain"]  # Release 0.4 sends that one.
+    cases += [(kind, "os.getcwd()", "os.getcwd()") for kind in KINDS if kind != "plain"]
+    cases.append(("plain", "os.getcwd()", repr(str(tmp_path / "project"))))  # Release 0.4 sends this one.
     for number, (kind, default, wanted) in enumerate(cases):
         name, decorator, use = KINDS[kind]
         method = f"def {name}(self=None, value={default}): return value == {wanted}"
@@ -173,8 +174,9 @@ change = look
     assert (json.loads(done.stdout)[0], done.stderr) == ([True, True], "")
 
 
-def test_a_patch_that_the_worker_repeats_is_applied_once(tmp_path):
-    (tmp_path / "lab.py").write_text("""
+@pytest.mark.parametrize("helper", ["", "patch()\ndef patch():"], ids=["in the guard", "in a helper"])
+def test_a_patch_that_the_worker_repeats_is_applied_once(tmp_path, helper):
+    (tmp_path / "lab.py").write_text(f"""
 import functools
 class Model:
     def __call__(self): return 1
@@ -182,6 +184,7 @@ PATCHED = set()
 def change():
     if id(Model) not in PATCHED:
         PATCHED.add(id(Model))
+        {helper}
         Model.__call__ = functools.wraps(old := Model.__call__)(lambda self: 2 * old(self))
 def look(): return change() or Model()()
 """)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Sequence
 from contextlib import suppress
-from types import FunctionType, MethodType, ModuleType
+from functools import cache
+from itertools import islice
+from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.pickling.library_objects import Place, name_of, place_of
-from tasksprint.worker.caller_code.resolved_paths import Code
+from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, is_proxy, own_dict
@@ -32,8 +34,13 @@ class ModuleUses:
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
         self.intercepted: dict[str, list[str]] = {}  # By module. See `library_stores.intercepted`.
 
-    def add_changes_by(self, functions: Iterable[Code]) -> None:
-        """Record the parts of modules that functions may change. What they only read is not their concern."""
+    def add_changes_by(self, functions: Sequence[Code], running: Container[CodeType] = ()) -> None:
+        """Record the parts of modules that functions may change. What they only read is not their concern.
+
+        A patch under a test such as `if id(Model) not in DONE:` is left out, because a worker may repeat it.
+        """
+        guards = (it for it in functions if it.code not in running and _tests_globals(it) and _uses_a_result(it))
+        guarded = cache(lambda: {each.code for each in islice(called_from(guards), len(functions))})
         for code in functions:
             found, declared = ModuleUses(), bytecode.globals_assigned(code.code)
             for each in code.effects:
@@ -44,8 +51,10 @@ class ModuleUses:
                 if assigned := library_stores.intercepted(each, code):
                     self.intercepted.setdefault(assigned[0], []).append(assigned[1])
             self.places |= found.places
-            if found.assigned and not _tests_globals(code):  # A worker may repeat a patch that is under `if not done:`.
-                self.assigned |= found.assigned
+            if found.assigned and not _tests_globals(code):
+                # If the test is in a caller, only a patch that wraps the old value does harm when it is repeated.
+                read = set(code.code.co_consts).union(*(it.path for it in code.effects if it.action != ASSIGNS))
+                self.assigned |= {it for it in found.assigned if it.name not in read or code.code not in guarded()}
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""
@@ -102,6 +111,10 @@ def _tests_globals(function: Code) -> bool:
     lines = {each.lines.start for each in function.effects if each.action == effects.TESTS}
     names = {each.path[0] for each in function.effects if each.lines.start in lines} - function.local_variables
     return any(not callable(function.scope[name]) for name in names & function.scope.keys())
+
+
+def _uses_a_result(function: Code) -> bool:
+    return any(each.action == effects.CALLS for each in function.effects)
 
 
 def _may_change(effect: Effect, value: Any) -> bool:

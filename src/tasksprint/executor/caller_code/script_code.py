@@ -71,7 +71,7 @@ class ScriptCode:
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace), has_run=has_run)
-        self.uses.add_changes_by(called := list(self._called(CALLED_MAX)))
+        self.uses.add_changes_by(called := list(self._called(CALLED_MAX)), {it.code for it in self._running()})
         for name in filter(self._needs_builtin, _added_builtins() if version else ()):
             self.uses.places[Place("builtins", "", name, is_internal=True)] = None
         # The running code, and the functions that it calls, with their globals. Arguments must not be kept alive.

@@ -238,6 +238,6 @@ def _nodes_of(top: Route) -> list[ast.AST]:
         for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
             if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
                 found += ast.walk(part)
-            elif part.decorator_list:  # Release 0.4 keeps a static method's defaults, but sends a plain method's.
-                found += ast.walk(part.args)
+            elif part.decorator_list and type(layout.value_at((*top, part.name))) is not FunctionType:
+                found += ast.walk(part.args)  # Release 0.4 keeps a static method's defaults, but not a plain one's.
     return found
