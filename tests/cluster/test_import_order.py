@@ -169,10 +169,12 @@ def test_an_import_that_has_not_run_is_not_part_of_a_cycle(tmp_path):
     assert run(tmp_path, {"app": "DB = 1\nimport models", "models": models}, "app, models", "models.run") == "False\n"
 
 
-@pytest.mark.parametrize(("condition", "package"), [("typing.TYPE_CHECKING", ""), ("not typing", "from . import base")])
+@pytest.mark.parametrize(
+    ("condition", "package"), [("typing.TYPE_CHECKING", ""), ("HINTS", ""), ("not typing", "from . import base")]
+)
 def test_a_skipped_import_whose_name_is_defined_does_not_make_a_module_run_twice(tmp_path, condition, package):
     (tmp_path / "shop").mkdir()
-    base = f"import typing\nprint('base')\nif {condition}: from .views import View\nelse: View = None\n"
+    base = f"import typing\nHINTS = False\nprint('base')\nif {condition}: from .views import View\nelse: View = None\n"
     base += "from .models import run"
     modules = {"shop/base": base, "shop/models": "from . import base\ndef run(): return 1"}
     modules |= {"shop/__init__": package, "shop/views": "from . import models\nView = 1"}

@@ -5,6 +5,8 @@ from __future__ import annotations
 import marshal
 import sys
 import time
+import typing
+from collections import ChainMap
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
@@ -108,11 +110,13 @@ class UserModules:
         return {name_of(it): list(map(name_of, found)) for it in kinds if (found := type.__subclasses__(it))}
 
     def executed_imports(self) -> dict[str, set[str]]:
-        """Return what each complete module has imported at its top. That leaves out a block under `TYPE_CHECKING`."""
+        """Return what each complete module has imported at its top. That leaves out a block under a false flag."""
         found = {}
         for name, each in (it for it in self._imported.items() if is_complete(it[0])):
             package = (namespace := vars(each.module)).get("__package__") or ""
-            imports = bytecode.imported_by(each.code, package, only_executed=True) if each.code else ()
+            flags = ChainMap(namespace, vars(typing))  # The latter is for `typing.TYPE_CHECKING`.
+            false = frozenset(it for it in (each.code.co_names if each.code else ()) if flags.get(it) is False)
+            imports = bytecode.imported_by(each.code, package, false) if each.code else ()
             names = (it for it, variable in imports if variable == "*" or variable in namespace)
             found[name] = set(map(module_of, names))
         return found

@@ -109,13 +109,13 @@ def direct_imports(code: CodeType, package: str) -> frozenset[str]:
 
 
 @lru_cache(_CACHED)
-def imported_by(code: CodeType, package: str, *, only_executed: bool = False) -> list[tuple[str, str]]:
-    """Return `imported_at` for all instructions, or with `only_executed` for those outside `if TYPE_CHECKING:`."""
+def imported_by(code: CodeType, package: str, false: frozenset[str] = frozenset()) -> list[tuple[str, str]]:
+    """Return `imported_at` for all instructions, except those under `if flag:` for a flag among `false`."""
     last = 2 * max(code.co_code[::2].rfind(dis.opmap[each]) for each in ("IMPORT_NAME", "IMPORT_FROM"))
     # Decoding is slow, so it ends after the last import.
     steps = [each for each in steps_of(code, end=last + _STORE_BYTES) if each.opname != "TO_BOOL"]
-    for flag, jump in pairwise(steps) if only_executed else ():
-        if flag.argval == "TYPE_CHECKING" and jump.opname.endswith("IF_FALSE"):
+    for flag, jump in pairwise(steps) if false else ():
+        if jump.opname.endswith("IF_FALSE") and flag.argval in false:
             steps = [each for each in steps if not jump.offset < each.offset < jump.argval]
     return [each for at in range(len(steps)) for each in imported_at(steps, at, package)]
 
