@@ -138,7 +138,7 @@ def has_inner(parts: Parts, value: Any) -> bool:
 
 
 def is_own_dict(value: Any) -> bool:
-    """Return whether a dict's items are its attributes, after `self.__dict__ = self`, and `pickle` would part them."""
+    """Return whether a dict has `self.__dict__ = self`, a link that its pickle would lose."""
     return issubclass(type(value), dict) and own_dict(value) is value and not has_own_pickling(type(value))
 
 
@@ -262,7 +262,7 @@ class _LinkedPickler(_DefinitionPickler):
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
-        if is_own_dict(value):  # Loading the state joins the two again, so `is_` stands in for a setter.
+        if is_own_dict(value):  # Loading the state restores the link. `is_` is a state setter that does nothing.
             make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
             return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
         subject = self._subject

@@ -21,7 +21,7 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling import bytecode
+from tasksprint.worker.pickling import bytecode, layout
 from tasksprint.worker.pickling.by_value import CachedFunction
 
 
@@ -173,9 +173,7 @@ def functions_in(module: ModuleType) -> Iterator[FunctionType]:
             yield value
         if kind is FunctionType or kind is CachedFunction:
             waiting.append(vars(value).get("__wrapped__"))
-        elif kind is staticmethod or kind is classmethod:
-            waiting.append(value.__func__)
-        elif kind is property:
-            waiting += [value.fget, value.fset]
+        elif kind in layout.DESCRIPTORS:
+            waiting += layout.functions_in(value).values()
         elif issubclass(kind, type) and vars(value).get("__module__") == module.__name__:
             waiting += vars(value).values()

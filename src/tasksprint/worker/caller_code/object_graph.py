@@ -77,7 +77,7 @@ def is_same_record(one: Record, other: Record) -> bool:
 def is_own_method(kind: type, name: str, value: Any) -> bool:
     """Return whether a value is a special method or a descriptor, and has a function from its class's module.
 
-    Release 0.4 never sends one. Programs rely on that if their initializer sets it, so it is then left to that.
+    If the initializer assigns such a method, the script's version must not replace it, as it does not in release 0.4.
     """
     functions = layout.functions_in(value).values() or [value] * name.endswith("__")
     return any(type(each) is FunctionType and each.__globals__.get("__name__") == kind.__module__ for each in functions)
