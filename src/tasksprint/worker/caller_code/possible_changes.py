@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from dis import opmap
 from functools import lru_cache
 from inspect import CO_VARKEYWORDS
 from types import CodeType, FunctionType
@@ -17,6 +18,7 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout
 from tasksprint.worker.pickling.layout import Route, Step
 
+_STORING = {it for name, it in opmap.items() if name.startswith(("STORE", "DELETE", "POP_TOP")) and "FAST" not in name}
 _Store = tuple[str, CodeType, effects.Effect]  # A module, one of its functions, and an effect in that.
 
 
@@ -143,7 +145,7 @@ class PossibleChanges:
             found: dict[Any, list[_Store]] = {}
             for module, code in self.code.functions_with(word):
                 is_special = code.co_name.endswith("__") and code.co_qualname != code.co_name
-                for each in () if is_special else _stores_of(code):
+                for each in _stores_of(code) if _may_store(code) and not is_special else ():
                     for name in {*map(effects.name_of, each.path), *each.keywords}:
                         found.setdefault(name, []).append((module, code, each))
             self._stores[word] = found
@@ -167,6 +169,11 @@ class PossibleChanges:
         # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
         inside = owners.references(function, tuple(holder), [top]) if top in holder and top != name else ()
         return "globals" in holder or self.users.is_meant(route[:2], inside)
+
+
+def _may_store(function: CodeType) -> bool:
+    """Return False if a function assigns only its local variables and drops no result. This does not decode it."""
+    return "setattr" in function.co_names or not _STORING.isdisjoint(function.co_code[::2])
 
 
 @lru_cache(4_096)

@@ -16,12 +16,15 @@ script's if that is possible without sharing a unique name. Otherwise the user g
 
 from __future__ import annotations
 
+import builtins
 import gc
 import sys
 from abc import ABCMeta
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property
 from itertools import takewhile
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -53,14 +56,20 @@ class _Varying(NamedTuple):
     is_listed: bool  # Whether it lies in a list, or is one of several numbers in a table.
 
 
-class _Group(NamedTuple):
+@dataclass
+class _Group:
     members: set[Route]
     links: list[statements.Link]
     used: set[Route]  # The members, and all other globals in their statements.
     is_drawn: bool  # Whether one of those is a random generator.
     is_hashed: bool  # Whether a member is the worker's because it is built with `hash`.
-    # Whether an assignment asks about the process, as `START = time.time()` does, or all values are single names.
-    is_of_process: bool
+    has_only_names: bool
+    queries: MachineQueries
+
+    @cached_property
+    def is_of_process(self) -> bool:
+        """Whether the values describe this process, as `START = time.time()` does. This may parse many modules."""
+        return self.is_hashed or self.has_only_names or any(map(self.queries.is_asked, self.members))
 
     def is_data(self, field: _Varying) -> bool:
         """Return whether a value is random data, which all workers need alike, and not a fact about this process."""
@@ -125,13 +134,13 @@ class ProcessData:
             # A draw after the script's seed is the same in a process pool's workers, so it does not count as asking,
             # unless it has gone into something that cannot be sent.
             is_seeded = self._is_seeded(top, used) and not _may_hide_draws(links)
-            asks = map((self._queries_without_draws if is_seeded else self._queries).is_asked, members)
-            group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
+            queries = self._queries_without_draws if is_seeded else self._queries
+            group = _Group(members, links, used, is_drawn, is_hashed, has_only_names, queries)
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
 
     def _decide(self, top: Route) -> bool:
-        group, links, used, *_ = found = self._group(top)
+        group, links, used = (found := self._group(top)).members, found.links, found.used
         holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
         if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
             return False
@@ -185,6 +194,9 @@ class ProcessData:
         value, intent, uses = _value(top), self._records.snapshot.intent, self._records.uses
         if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
+        # Nearly every function uses such a name, so the search for a change would read a whole package.
+        if (value is MISSING and top[1] in vars(builtins)) or type(value).__module__ == "typing":
+            return self._changes.users.is_among(top, uses.written)
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
         is_exposed = is_mutable and not layout.is_atom(value) and self._changes.users.is_among(top, uses.exposed)
         may_be_changed = is_exposed or top[0] in intent.passed or self._changes.may_assign_in(top)
