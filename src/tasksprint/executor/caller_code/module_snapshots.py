@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 import pickle
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 from types import FunctionType
 from typing import Any
 
-from tasksprint.executor.caller_code import script_code, script_names, watches
+from tasksprint.executor.caller_code import rebound_fields, script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place, place_of
@@ -169,6 +169,7 @@ class ModuleSnapshots:
             virtual_subclasses=known.virtual_subclasses,
             orders=self._orders(records),
             joined=self._joined,
+            rebound=self._rebound(parts.values()),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -180,6 +181,11 @@ class ModuleSnapshots:
             hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))
         data = pickle.dumps(snapshot, blobs.PROTOCOL) + pickle.dumps(tuple(hints), blobs.PROTOCOL)
         return data, self._uploads_of(records.values())
+
+    def _rebound(self, numbers: Collection[int]) -> set[int]:
+        nodes, fields = self._objects.nodes, rebound_fields.find(self.script.past_effects() if numbers else ())
+        held = (it for it in numbers if fields and nodes[it].parent in nodes and nodes[nodes[it].root].place is None)
+        return {it for it in held if (id(nodes[nodes[it].parent].value), nodes[it].step) in fields}
 
     def _orders(self, records: Mapping[int, Record]) -> dict[int, list[int]]:
         """Label the keys of dicts that are not atoms, and the items of lists that hold what cannot be sent."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.rebound_objects import ReboundObjects
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import MISSING, Step
 
@@ -23,6 +24,7 @@ class Counterparts:
         self.rewinders: dict[int, dict[Step, Any] | Callable[[], object] | None] = {}
         self.unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         self.built: set[int] = set()  # The instances and functions that this process's imports have not made.
+        self.rebound = ReboundObjects(records)
         self._numbers: dict[int, int] = {}  # The inverse of `objects`, by `id`.
 
     def number_of(self, value: Any) -> int | None:

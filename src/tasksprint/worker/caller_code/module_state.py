@@ -14,7 +14,7 @@ import io
 import marshal
 import pickle
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -229,15 +229,17 @@ class ModuleState:
             if record.parent in self._objects and number not in self._objects:
                 if record.parent not in fields:
                     fields[record.parent] = layout.fields_of(self._objects[record.parent])
-                found = fields[record.parent].get(record.step, MISSING)
-                is_free = self._own.number_of(found) is None
-                if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
-                    self._own.bind(number, found)
-                    self._own_values.arrange(number, found)
+                if self._can_stand_for(record, fields[record.parent].get(record.step, MISSING)):
+                    self._own.bind(number, self._own.rebound.stand_in(number, fields[record.parent]))
+                    self._own_values.arrange(number, self._objects[number])
         self._locate_files([root, *numbers])
         self._obtain(root)
         self._share_items({*numbers})
         self._compared.add(root)
+
+    def _can_stand_for(self, record: Record, own: Any) -> bool:
+        is_free = own is not MISSING and self._own.number_of(own) is None
+        return is_free and record.signature in (layout.signature(own), graph.ANY)
 
     def _share_items(self, numbers: set[int]) -> None:
         """Make the containers that have got copies of the script's items share those, as they do in the script.
@@ -379,7 +381,8 @@ class ModuleState:
                 self._obtain(function)
         if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
             return own  # The file is newer than the script's pickle of it.
-        if is_first and own is not MISSING and trial_copies.digest(own, self._own.number_of) == digest:
+        is_same, is_stale = self._compare_leaf(own, digest) if is_first and own is not MISSING else (False, False)
+        if is_same and not is_stale:
             if not record.is_whole and (lost := _lost_by_pickle(own)):
                 self._records.report(number, None, f"its pickle leaves out {lost}")
             return own
@@ -404,6 +407,7 @@ class ModuleState:
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
         may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
+        may_be_equal &= not is_stale
         if is_first and ((may_be_equal and trial_copies.are_equal(own, copy)) or keeps_own(copy) or keeps_own(record)):
             return own
         if lost := _lost_by_pickle(own):
@@ -415,7 +419,7 @@ class ModuleState:
             self.import_effects.remember(number)
         if old and record.is_internal and trial_copies.digest(own, self._own.number_of) != old.content[0]:
             self._keep_attributes(own, copy, old)
-        if trial_copies.overwrite(own, copy):
+        if not (is_first and number in self._own.rebound.spared) and trial_copies.overwrite(own, copy):
             # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
             unused = object()
             is_in_use = layout.is_open(type(own)) and sys.getrefcount(copy) > sys.getrefcount(unused)
@@ -425,6 +429,20 @@ class ModuleState:
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._own.bind(number, copy)
+
+    def _compare_leaf(self, own: Any, digest: bytes) -> tuple[bool, bool]:
+        """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it."""
+        parts: list[int | None] = []
+
+        def number_of(value: Any) -> int | None:
+            parts.append(self._own.number_of(value))
+            return parts[-1]
+
+        is_same, has_keys = trial_copies.digest(own, number_of) == digest, type(own) in (set, frozenset, dict, Counter)
+        for part in filter(None, parts) if has_keys or not is_same else ():  # A part may stand for another object now.
+            with suppress(_Unavailable):
+                self._obtain(part)
+        return is_same, has_keys and any(parts) and not all(map(own.__contains__, own))
 
     def _keep_attributes(self, own: Any, copy: Any, old: Record) -> None:
         """Give a new copy of a leaf the worker's value of each attribute that the script has not changed."""
@@ -592,6 +610,8 @@ class ModuleState:
         changed = {step: each for step, each in new.items() if each is not own.get(step, MISSING)}
         keys, own_keys = ([step for step in each if isinstance(step, tuple)] for each in (new, own))
         has_other_keys = order is not None and not layout.is_same_atom(keys, own_keys)
+        # A key that is not an atom may have got the script's state, and with that another hash.
+        has_other_keys |= order is not None and issubclass(type(value), dict) and 0 in own
         if has_other_keys or any(isinstance(step, int) for step in changed):
             order = {**dict.fromkeys(order or self._applied[number].fields), **own, **new}
             layout.set_items(

@@ -193,12 +193,16 @@ def in_order(
 ) -> Iterator[tuple[Code, Effect]]:
     """Yield some effects, with those of the user's functions in place of their first calls."""
     waiting = [(start, each) for each in reversed(block)]
+    skipped, seen = set(entered), set[tuple[CodeType, int]]()  # Two modules may have equal code.
     while waiting:
         code, each = waiting.pop()
         callee = code.callee(each) if each.action in (effects.CALLS, effects.DROPS) else None
         if callee is None or not is_user_scope(callee.scope):
             yield code, each
-        elif callee.code not in entered and (followed is None or callee.code in followed):
+        elif callee.code not in skipped and (followed is None or callee.code in followed):
+            if (key := (callee.code, id(callee.scope))) in seen:
+                continue
+            seen.add(key)
             entered.add(callee.code)
             waiting += ((callee, it) for it in reversed(callee.effects))
 

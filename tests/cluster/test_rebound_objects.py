@@ -1,0 +1,67 @@
+"""If the script replaces an object of a module, the other holders of the old object keep it as it was."""
+
+from itertools import product
+
+import pytest
+from tests.cluster.running import script
+
+VALUES = {
+    "dict": "{'rate': n}",
+    "nested": "types.SimpleNamespace(rows=[([n],)])",
+    "array": "numpy.full(2, n)",
+    "set": "{n}",
+}
+# How a module gets its global `ACTIVE`, and how it reads the same object through another holder.
+HOLDERS = {
+    "a cache": ("load = functools.cache(make)\nACTIVE = load(1)", "load(1)"),
+    "a default": ("ACTIVE = make(1)\nclass Job:\n def __call__(self, it=ACTIVE): return it", "Job()()"),
+    "an enumeration": ("ACTIVE = make(1)\nclass Mode(enum.Enum): FAST = ACTIVE", "Mode.FAST.value"),
+    "a queue": ("QUEUE = collections.deque([make(1)])\nACTIVE = QUEUE[0]", "QUEUE"),
+}
+MODULE = """
+import collections, dataclasses, enum, functools, numpy, types
+def make(n): return {value}
+{start}
+def choose(n):
+    global ACTIVE
+    ACTIVE = make(n)
+def look(): return repr([ACTIVE, {other}])
+"""
+
+
+def compare(folder, cases):
+    """Each case has a value, a holder and a change, and gets a module of its own."""
+    text = "import tasksprint\n"
+    for at, (value, (start, other), change) in enumerate(cases):
+        (folder / f"lab{at}.py").write_text(MODULE.format(value=value, start=start, other=other))
+        text += f"import lab\n{change}\n".replace("lab", f"lab{at}")
+    text += f"def look(): return [{', '.join(f'lab{at}.look()' for at in range(len(cases)))}]\n"
+    done = script(folder, text + "with tasksprint.Executor(1) as ex: print(ex.submit(look).result())\nprint(look())")
+    of_call, of_script = map(eval, done.stdout.splitlines())
+    assert of_call == of_script
+    assert done.stderr == ""
+
+
+@pytest.mark.parametrize("change", ["lab.ACTIVE = lab.make(2)", "lab.choose(2)"])
+def test_another_holder_keeps_the_old_object(tmp_path, change):
+    compare(tmp_path, list(product(VALUES.values(), HOLDERS.values(), [change])))
+
+
+def test_the_base_of_a_replaced_view_stays_as_it_is(tmp_path):
+    compare(tmp_path, [("0", ("ALL = numpy.arange(4)\nACTIVE = ALL[:2]", "ALL"), "lab.ACTIVE = lab.ALL[2:]")])
+
+
+def test_another_holder_sees_a_change_in_place_despite_an_assignment(tmp_path):
+    changes = [
+        "lab.ACTIVE |= {2}",
+        "lab.ACTIVE = lab.ACTIVE.__ior__({2})",
+        "if not lab: lab.ACTIVE = 0\nlab.ACTIVE.add(2)",
+    ]
+    compare(tmp_path, list(product(["{n}"], HOLDERS.values(), changes)))
+
+
+def test_a_key_that_takes_the_place_of_another_is_found(tmp_path):
+    start = "@dataclasses.dataclass(frozen=True)\nclass Key: n: int\nKEYS = [Key(1), Key(2)]\nACTIVE = make(0)"
+    change = "lab.KEYS[:] = lab.Key(3), lab.Key(4)\nlab.choose(0)"
+    holder = start, "Key(3) in ACTIVE, Key(4) in ACTIVE"
+    compare(tmp_path, [(f"{kind}(KEYS)", holder, change) for kind in ("set", "frozenset", "dict.fromkeys")])
