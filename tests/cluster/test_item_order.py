@@ -35,6 +35,7 @@ def look(): return repr({look})
 NUMBERS, LOOKUP = "{key: KEYS.index(key) for key in set(KEYS)}", "[*map(TABLE.get, [*KEYS, int])]"
 FORMATS, SIZES = "{key: unpicklable(key) for key in set(KEYS)}", "[TABLE[key].size for key in KEYS if key in TABLE]"
 SHARDS = "sorted(each.read() for each in TABLE)"
+SWAP = "[vars(each).update({'key': it}) for each, it in zip(TABLE, KEYS[1::-1])]"
 CASES = {
     "nested": ("{key: [f'label {KEYS.index(key)}', KEYS.index(key)] for key in set(KEYS)}", "pass", LOOKUP),
     "a new value": (NUMBERS, "TABLE[key] = 7", LOOKUP),
@@ -42,6 +43,8 @@ CASES = {
     "unpicklable values": (FORMATS, "pass", SIZES),
     "unpicklable parts": ("list(map(Shard, set(KEYS)))", "pass", SHARDS),
     "swapped attributes": ("list(map(Shard, KEYS[:2]))", "TABLE[0].key, TABLE[1].key = KEYS[1], KEYS[0]", SHARDS),
+    "swapped through a method": ("list(map(Shard, KEYS[:2]))", SWAP, SHARDS),
+    "swapped inside keys": ("dict.fromkeys(map(Shard, KEYS[:2]))", SWAP, SHARDS),
     "another member": ("set(KEYS[:3])", "TABLE.remove(key); TABLE.add(KEYS[3])", "[key in TABLE for key in KEYS]"),
 }
 

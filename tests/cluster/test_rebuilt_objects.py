@@ -42,6 +42,8 @@ class Word(str):
         return made
 class Symbol(str):
     def __new__(cls, text): return SYMBOLS.setdefault(text, super().__new__(cls, text))
+class Group(set):
+    def __init__(self, name): self.add(name)
 class Options(dict):
     def __init__(self, **items):
         super().__init__(items)
@@ -70,7 +72,9 @@ def test_a_new_key_survives_an_import_in_a_call(tmp_path):
 
 @pytest.mark.parametrize("name", ["VALUE", "lab.VALUE"])
 def test_a_value_does_not_go_through_its_constructor_twice(tmp_path, name):
-    before = f"{name} = [lab.Row(1, 2), lab.Percent(50), lab.Word('a', 3), lab.Symbol('b'), lab.Span(1, 2)]"
+    before = (
+        f"{name} = [lab.Row(1, 2), lab.Percent(50), lab.Word('a', 3), lab.Symbol('b'), lab.Span(1, 2), lab.Group(1)]"
+    )
     check(tmp_path, VALUES, before, f"{name}, {name}[2].line, {name}[3] is lab.Symbol('b')")
 
 
@@ -97,6 +101,11 @@ def load():
     CHOSEN.update(list(ROWS)[:2])
 """
     check(tmp_path, module, "lab.load()", "len(lab.CHOSEN.intersection(lab.ROWS))")
+
+
+def test_a_long_dict_in_another_order_keeps_its_values(tmp_path):
+    module = f"class Row: pass\nROWS = {{it: Row() for it in set(map(str, range({CONTAINER_ITEMS + 1})))}}\n"
+    check(tmp_path, module + "CHOSEN = {ROWS['5']}", "", "lab.ROWS['5'] in lab.CHOSEN, [*lab.ROWS][:9]")
 
 
 def test_a_key_may_change_only_its_type(tmp_path):

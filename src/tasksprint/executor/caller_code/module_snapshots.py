@@ -22,7 +22,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.item_order import labels_of
+from tasksprint.worker.caller_code.item_order import Items
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
@@ -188,16 +188,17 @@ class ModuleSnapshots:
         return {it for it in held if (id(nodes[nodes[it].parent].value), nodes[it].step) in fields}
 
     def _orders(self, records: Mapping[int, Record]) -> dict[int, list[int]]:
-        """Label the keys of dicts that are not atoms, and the items of lists that hold what cannot be sent."""
+        """Label the items that have positions. Mutable ones need that only if they hold what cannot be sent."""
         nodes, found = self._objects.nodes, {}
         holders = {number for number, each in records.items() if each.kind == graph.OPAQUE}
         while parents := {records[each].parent for each in holders if each in records} - holders:
             holders |= parents
         for number, record in (it for it in records.items() if it[1].kind == graph.OBJECT and 1 in it[1].fields):
-            if number in holders or not issubclass(type(nodes[number].value), list):
-                items = (each for step, each in record.fields.items() if type(step) is int)
-                values = [nodes[each[0]].value if type(each) is list else each for each in items]
-                found[number] = labels_of(nodes[number].value, values)
+            fields = (each for step, each in record.fields.items() if type(step) is int)
+            values = [nodes[each[0]].value if type(each) is list else each for each in fields]
+            items = Items(values, issubclass(type(nodes[number].value), list))
+            if number in holders or items.have_fixed_labels():
+                found[number] = items.labels()
         return found
 
     def _file_of(self, handle: Any) -> str:

@@ -128,8 +128,11 @@ def answer() -> None:
     seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(it.values(), 0) for name, it in inputs.hashing.items()}
     seen |= {graph.REFUSED: {}} if inputs.has_refused else {}
     for route in sorted(orders, key=len):
-        if issubclass(type(found := layout.value_at(route)), dict):
-            item_order.arrange(found, orders[route])
+        if issubclass(type(found := layout.value_at(route)), dict | list):
+            labels = (items := item_order.Items.of(found)).labels()
+            seen[item_order.ORDER, *route] = dict(enumerate(labels))
+            if items.have_fixed_labels():
+                item_order.arrange(found, labels, orders[route])
     with open(output, "wb") as stream:
         pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.

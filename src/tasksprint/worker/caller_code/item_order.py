@@ -6,55 +6,71 @@ containers in another order in each process, and a comparison by position would 
 
 from __future__ import annotations
 
+import pickle
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
+
+from xxhash import xxh3_64_intdigest
 
 from tasksprint.worker.caller_code.object_graph import fingerprint
-from tasksprint.worker.pickling import by_value, layout, trial_copies
+from tasksprint.worker.pickling import by_value, layout
 
 LABEL_DEPTH, LABEL_FIELDS = 3, 50  # A label leaves out deeper objects, and those with more fields.
+ORDER = "$order"  # In a fresh import's fields, the start of the route to the labels of a container.
 
 
-def _label(value: Any, depth: int = 0) -> int:
-    """Return a hash of a value that is the same in each process. It leaves out the mutable objects in it."""
-    kind = type(value)
-    if layout.is_atom(value) or issubclass(kind, (*by_value.NAMED, ModuleType)):
+class Items(NamedTuple):
+    """What is at each position of a container. An item of a dict takes two, for its key and its value."""
+
+    values: Sequence[Any]
+    is_list: bool
+
+    @classmethod
+    def of(cls, container: Any) -> Items:
+        values = [each for step, each in layout.fields_of(container).items() if type(step) is int]
+        return cls(values, issubclass(type(container), list))
+
+    def have_fixed_labels(self) -> bool:
+        """Return whether the script cannot have given one item the label of another by changing it."""
+        return not (self.is_list or any(map(_is_mutable, map(type, self.values[::2]))))
+
+    def labels(self) -> list[int]:
+        """Return a hash of each item or key that is the same in each process."""
+        return [_label(each, 0) for each in self.values[:: 1 if self.is_list else 2]]
+
+
+@layout.once_per_class
+def _is_mutable(kind: type) -> bool:
+    is_by_value = issubclass(kind, by_value.NAMED) or type(kind.__hash__) is FunctionType
+    return layout.has_identity(kind) and not is_by_value
+
+
+def _label(value: Any, depth: int) -> int:
+    kind: type = type(value)
+    if layout.is_atom(value) or issubclass(kind, (*by_value.NAMED, ModuleType)) or layout.is_of_executor(kind):
         return fingerprint(value)
     if not (issubclass(kind, tuple | frozenset) or layout.has_identity(kind)):
-        return fingerprint(trial_copies.digest(value))
-    is_mutable = layout.has_identity(kind) and type(kind.__hash__) is not FunctionType
-    if depth >= (1 if is_mutable else LABEL_DEPTH) or layout.length(value) > LABEL_FIELDS:
+        with suppress(Exception):
+            return xxh3_64_intdigest(pickle.dumps(value))
+    if depth >= (1 if _is_mutable(kind) else LABEL_DEPTH) or layout.length(value) > LABEL_FIELDS:
         return 0
-    parts = [(0, each) for each in value] if kind is frozenset else layout.fields_of(value).items()
+    parts: Any = [(0, each) for each in value] if kind is frozenset else layout.fields_of(value).items()
+    if _is_mutable(kind):  # A number in it may be a count, or a process id.
+        parts = [(step, each) for step, each in parts if not issubclass(type(each), int | float | None)]
     total = sum(fingerprint((step, _label(each, depth + 1))) for step, each in parts if len(parts) <= LABEL_FIELDS)
     return fingerprint((layout.signature(value), total))
 
 
-def marks_of(item: Any) -> dict[layout.Step, int]:
-    """Return the labels of the fields that identify an item of a list. A number may be a count, or a process id."""
-    fields = {} if layout.length(item) > LABEL_FIELDS else layout.fields_of(item)
-    return {step: _label(it, 1) for step, it in fields.items() if not issubclass(type(it), int | float | None)}
-
-
-def labels_of(container: Any, values: Sequence[Any]) -> list[int]:
-    """Label a list's items or a dict's keys. `values` has what is at each position, which includes a dict's values."""
-    if issubclass(type(container), list):
-        return [sum(map(fingerprint, marks_of(each).items()), fingerprint(type(each))) for each in values]
-    return list(map(_label, values[::2]))
-
-
-def arrange(container: Any, labels: Sequence[int]) -> None:
-    """Order the items like the script's `labels`. Those without a match fill the other positions in their own order."""
-    values = [each for step, each in layout.fields_of(container).items() if type(step) is int]
-    if (own := labels_of(container, values)) == labels[: len(own)]:
+def arrange(container: Any, own: list[int], labels: list[int]) -> None:
+    """Order items with `own` labels like the script's, unless both sides have a label that the other lacks."""
+    if own == labels[: len(own)] or not ({*own} <= {*labels} or {*labels} <= {*own}):
         return
-    positions, size = defaultdict(list), len(values) // len(own)
+    positions, values = defaultdict(list), Items.of(container).values
     for at, label in enumerate(own):
         positions[label].append(at)
-    matches = [positions[each].pop(0) if positions[each] else None for each in labels]
-    others = iter(sorted(set(range(len(own))).difference(matches)))
-    order = [*(next(others, None) if at is None else at for at in matches), *others]
-    items = (each for at in order if at is not None for each in values[at * size : (at + 1) * size])
-    layout.set_items(container, dict(enumerate(items)))
+    order, size = [positions[each].pop(0) for each in labels if positions[each]], len(values) // len(own)
+    order += sorted(at for each in positions.values() for at in each)
+    layout.set_items(container, dict(enumerate(each for at in order for each in values[at * size : (at + 1) * size])))

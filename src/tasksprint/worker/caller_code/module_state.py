@@ -404,6 +404,8 @@ class ModuleState:
         if own is MISSING:
             return self._own.bind(number, copy)
         copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
+        if is_first and type(own) is type(copy) in (dict, defaultdict) and number not in self._own.rebound.spared:
+            _order_like(own, copy)
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
         may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
@@ -753,6 +755,14 @@ def _is_own_dict(kind: type) -> bool:
     codes = (it.__code__ for base in kind.__mro__ if type(it := vars(base).get("__init__")) is FunctionType)
     stores = (each for code in codes for each in effects.of(code) if each.path[1:] == ("__dict__",))
     return any(each.arguments == (each.path[:1],) for each in stores)
+
+
+def _order_like(own: dict[Any, Any], copy: dict[Any, Any]) -> None:
+    """Give a dict the order of its copy, so that a different order alone does not replace its values by copies."""
+    if own.keys() == copy.keys() and list(own) != list(copy):
+        keys = {key: key for key in own}
+        for key in copy:
+            own[keys[key]] = own.pop(key)
 
 
 def _lost_by_pickle(value: Any) -> str | None:

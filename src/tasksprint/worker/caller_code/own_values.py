@@ -54,6 +54,7 @@ from tasksprint.worker.settings import command_line_values
 Environment = Callable[[], tuple[Mapping[str, str], bool]]
 
 _TIME_DIGITS = 4
+_OTHER_HASH_SEEDS = 1, 2, 3  # A worker has the seed 0. A small set may have the same order with another.
 
 
 class OwnValues:
@@ -135,29 +136,13 @@ class OwnValues:
         return is_own
 
     def arrange(self, number: int, container: Any) -> None:
-        """Give a container the script's order. A list gets it only if nothing but chance can explain its own."""
-        labels = self.records.hints.orders.get(number)
-        if labels and (
-            not issubclass(type(container), list) or self._is_shuffled(number, list.copy(container), labels)
-        ):
-            item_order.arrange(container, labels)
-
-    def _is_shuffled(self, number: int, items: list[Any], labels: list[int]) -> bool:
-        own, route = item_order.labels_of(items, items), self.users.route_of(number)
-        if own == labels or sorted(own) != sorted(labels) or route[0] not in self.code.modules:
-            return False
-        moved: list[Difference] = []
-        for at in (at for at, label in enumerate(labels) if label != own[at]):
-            item, other = items[at], items[own.index(labels[at])]
-            marks = item_order.marks_of(item).items() - item_order.marks_of(other).items()
-            fields = [Difference(number, (*route, at), step, layout.follow(item, [step]), None) for step, _ in marks]
-            # Two items also seem to have changed places if the script has swapped their attributes.
-            if fields and all(self.changes.is_written(it) or self.changes.may_be_changed(it) for it in fields):
-                return False
-            moved += fields
-        if self.is_like_script() or not self._is_asked(route[:2]):
-            return True
-        return any(_field(self._imported(None, 1), it.route, it.step) != fingerprint(it.own) for it in moved)
+        """Give a container the script's order. If its labels can change, its order must differ in a fresh import."""
+        if labels := self.records.hints.orders.get(number):
+            own, route = (items := item_order.Items.of(container)).labels(), self.users.route_of(number)
+            is_permuted = own != labels and sorted(own) == sorted(labels) and route[0] in self.code.modules
+            fresh = (self._imported(None, seed).get((item_order.ORDER, *route)) for seed in _OTHER_HASH_SEEDS)
+            if items.have_fixed_labels() or (is_permuted and any(it and [*it.values()] != own for it in fresh)):
+                item_order.arrange(container, own, labels)
 
     def _outlasts_late_import(self, field: Difference) -> bool:
         """Return whether this worker keeps a change that it has made before the script imported the module.

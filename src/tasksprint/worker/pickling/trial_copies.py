@@ -51,10 +51,13 @@ def reduce_state(value: Any) -> Any:
     """Reduce a part of a global that `pickle` cannot copy, but that a process pool's workers would have.
 
     `pickle` passes the contents of a tuple, a number or a string to `__new__`. That of a subclass may expect something
-    else, as in `def __new__(cls, *items)`, and is then bypassed.
+    else, as in `def __new__(cls, *items)`, and is then bypassed. So is the `__init__` of a set.
     """
     if (kind := type(value)).__module__ == "sys" and vars(sys).get(kind.__name__) is value:
         return getattr, (sys, kind.__name__)
+    is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
+    if is_set and layout.pickling_owners(kind) == [set] and not layout.library_name(kind):
+        return vars(copyreg)["_reconstructor"], (kind, set, [*set.__iter__(value)]), value.__getstate__()
     if (base := _immutable_base(kind)) is None:
         return by_value.reduce_lock(value)
     (contents,) = base.__getnewargs__(value)
