@@ -108,16 +108,6 @@ def test_a_long_dict_in_another_order_keeps_its_values(tmp_path):
     check(tmp_path, module + "CHOSEN = {ROWS['5']}", "", "lab.ROWS['5'] in lab.CHOSEN, [*lab.ROWS][:9]")
 
 
-@pytest.mark.warns
-@pytest.mark.parametrize(
-    ("items", "method"), [("{Struct('b')}", "add"), (f"[Struct('b')] * {CONTAINER_ITEMS + 1}", "append")]
-)
-def test_an_item_that_is_added_to_an_unpicklable_container_causes_a_warning(tmp_path, items, method):
-    (tmp_path / "lab.py").write_text(f"from struct import Struct\nITEMS = {items}")
-    done = script(tmp_path, SCRIPT.format(before=f"lab.ITEMS.{method}(1)", call="len(lab.ITEMS)"))
-    assert "lab.ITEMS is not the same in the workers" in done.stderr
-
-
 def test_a_key_may_change_only_its_type(tmp_path):
     check(tmp_path, "RATES = {1: 'a'}", "lab.RATES = {1.0: 'a'}", "lab.RATES")
 

@@ -11,7 +11,6 @@ import ast
 import builtins
 import sys
 import threading
-from collections import deque
 from collections.abc import Container, Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
@@ -140,7 +139,7 @@ class ScriptCode:
         found = set[tuple[int, Any]]()
         for code in self._called(CALLED_FOR_WARNINGS_MAX):
             is_own = code.code in self.own_codes
-            for each in (it for it in code.effects if it.action == ASSIGNS or _changes_items(it)):
+            for each in (it for it in code.effects if it.action == ASSIGNS or it.path[-1] in _MOVING_METHODS):
                 is_chosen = is_own or effects.uses_arguments(code.code, each)
                 if is_chosen and not library_stores.intercepted(each, code):
                     found.update(_fields_assigned(code, each))
@@ -262,10 +261,6 @@ def _library_of(code: Code, path: effects.Path) -> str | None:
     return home.partition(".")[0].lstrip("_") if is_library(home) else None  # `csv` has its functions from `_csv`.
 
 
-def _changes_items(call: Effect) -> bool:
-    return call.path[-1] in (effects.CONTAINER_METHODS if call.action == effects.DROPS else _MOVING_METHODS)
-
-
 def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
     (*outer, holder, _), step = code.objects_on(effect.path), effect.path[-1]
     if effect.action == ASSIGNS:
@@ -274,9 +269,7 @@ def _fields_assigned(code: Code, effect: Effect) -> Iterator[tuple[int, Any]]:
             found = code.objects_on(code.without_aliases(effect.path))
             items = (it for each in found if 0 < length(each) <= CONTAINER_ITEMS for it in objects_in(each))
             yield from ((id(it), None) for it in items if hasattr(type(it), str(step)))
-    elif issubclass(type(holder), dict | list | set | deque):  # This matters if it cannot be pickled as a whole.
-        yield id(holder), None
-    if not issubclass(type(holder), dict | list) or (effect.action != ASSIGNS and step not in _MOVING_METHODS):
+    if not issubclass(type(holder), dict | list):
         return
     if effect.action != ASSIGNS or (type(step) is tuple and not effect.arguments[1:]):  # `del` has only a key.
         yield id(holder), POSITIONS
