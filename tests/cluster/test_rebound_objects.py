@@ -47,6 +47,14 @@ def test_another_holder_keeps_the_old_object(tmp_path, change):
     compare(tmp_path, list(product(VALUES.values(), HOLDERS.values(), [change])))
 
 
+def test_a_cached_result_is_another_object_only_under_another_key(tmp_path):
+    holders = [
+        (f"@functools.{it}\ndef load(n): return make(n)\nACTIVE = load(1)", "load(1)") for it in ("cache", "lru_cache")
+    ]
+    changes = ["lab.ACTIVE = lab.load(2)", "lab.ACTIVE = lab.load(1)\nlab.load(1).clear()"]
+    compare(tmp_path, list(product([VALUES["dict"], VALUES["set"]], holders, changes)))
+
+
 def test_the_base_of_a_replaced_view_stays_as_it_is(tmp_path):
     compare(tmp_path, [("0", ("ALL = numpy.arange(4)\nACTIVE = ALL[:2]", "ALL"), "lab.ACTIVE = lab.ALL[2:]")])
 

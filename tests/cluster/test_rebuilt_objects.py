@@ -103,6 +103,10 @@ def load():
     check(tmp_path, module, "lab.load()", "len(lab.CHOSEN.intersection(lab.ROWS))")
 
 
+def test_a_set_gets_its_slots(tmp_path):
+    check(tmp_path, "class Tags(set): __slots__ = 'limit'\nTAGS = Tags()", "lab.TAGS.limit = 2", "lab.TAGS.limit")
+
+
 def test_a_long_dict_in_another_order_keeps_its_values(tmp_path):
     module = f"class Row: pass\nROWS = {{it: Row() for it in set(map(str, range({CONTAINER_ITEMS + 1})))}}\n"
     check(tmp_path, module + "CHOSEN = {ROWS['5']}", "", "lab.ROWS['5'] in lab.CHOSEN, [*lab.ROWS][:9]")

@@ -26,6 +26,7 @@ from tasksprint.executor.caller_code.script_code import POSITIONS, ScriptCode
 from tasksprint.executor.pickling.library_objects import Place, alias_of, place_of
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.rebound_objects import is_shared
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.unsent_receivers import files_in, receivers_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
@@ -52,6 +53,7 @@ class NumberedObject:
     place: Place | None = None  # For a root that has only one attribute of a library.
     key: Hashable = None  # Its key in `ModuleObjects.numbers`.
     name: Place | None = None  # For a library's global whose state is not sent.
+    is_unshared: bool = False  # Whether it had only one holder when it was found.
 
     @property
     def hides_parts(self) -> bool:
@@ -312,14 +314,18 @@ class ModuleObjects:
         is_class = node.kind == graph.NAMED and isinstance(value, type)
         is_namespace = is_class or (node.kind == graph.ROOT and node.place is None)
         items: dict[Step, Any] = {}
+        unshared = {step for step in found if type(found[step]) not in blobs.SIMPLE and not is_shared(found, step)}
         for step, each in found.items():
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
             is_initialized = is_class and self._initialized and _place_in(value, step) in self._initialized
             is_kept = is_pool or (is_initialized and graph.is_own_method(value, str(step), each))
             if is_kept or (is_namespace and is_left_alone(value, str(step), each, self.script)):
                 items[step] = graph.KEEP
+            elif layout.is_atom(each):
+                items[step] = each
             else:
-                items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
+                items[step] = [part := self._number(each, number, step)]
+                self.nodes[part].is_unshared |= step in unshared
         if is_class and value.__name__ != value.__qualname__.rpartition(".")[2]:
             items["__name__"] = value.__name__
         return items

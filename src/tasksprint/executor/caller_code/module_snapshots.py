@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 import pickle
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from types import FunctionType
 from typing import Any
 
-from tasksprint.executor.caller_code import rebound_fields, script_code, script_names, watches
+from tasksprint.executor.caller_code import object_hints, script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place, place_of
@@ -22,7 +22,6 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.item_order import Items
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
@@ -167,9 +166,10 @@ class ModuleSnapshots:
             imports_late=script.imports_late(),
             configured=known.configured,
             virtual_subclasses=known.virtual_subclasses,
-            orders=self._orders(records),
+            orders=object_hints.orders(records, nodes),
             joined=self._joined,
-            rebound=self._rebound(parts.values()),
+            rebound=(rebound := object_hints.rebound(parts.values(), nodes, script)),
+            unshared=object_hints.unshared_in(rebound, nodes),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -181,25 +181,6 @@ class ModuleSnapshots:
             hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))
         data = pickle.dumps(snapshot, blobs.PROTOCOL) + pickle.dumps(tuple(hints), blobs.PROTOCOL)
         return data, self._uploads_of(records.values())
-
-    def _rebound(self, numbers: Collection[int]) -> set[int]:
-        nodes, fields = self._objects.nodes, rebound_fields.find(self.script.past_effects() if numbers else ())
-        held = (it for it in numbers if fields and nodes[it].parent in nodes and nodes[nodes[it].root].place is None)
-        return {it for it in held if (id(nodes[nodes[it].parent].value), nodes[it].step) in fields}
-
-    def _orders(self, records: Mapping[int, Record]) -> dict[int, list[int]]:
-        """Label the items that have positions. Mutable ones need that only if they hold what cannot be sent."""
-        nodes, found = self._objects.nodes, {}
-        holders = {number for number, each in records.items() if each.kind == graph.OPAQUE}
-        while parents := {records[each].parent for each in holders if each in records} - holders:
-            holders |= parents
-        for number, record in (it for it in records.items() if it[1].kind == graph.OBJECT and 1 in it[1].fields):
-            fields = (each for step, each in record.fields.items() if type(step) is int)
-            values = [nodes[each[0]].value if type(each) is list else each for each in fields]
-            items = Items(values, issubclass(type(nodes[number].value), list))
-            if number in holders or items.have_fixed_labels():
-                found[number] = items.labels()
-        return found
 
     def _file_of(self, handle: Any) -> str:
         """Return the path by which a worker finds an object, or "" if it would lack an attribute of the script's."""

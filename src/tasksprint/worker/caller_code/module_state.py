@@ -404,8 +404,10 @@ class ModuleState:
         if own is MISSING:
             return self._own.bind(number, copy)
         copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
-        if is_first and type(own) is type(copy) in (dict, defaultdict) and number not in self._own.rebound.spared:
-            _order_like(own, copy)
+        is_spared = is_first and number in self._own.rebound.spared
+        if is_first and not is_spared and (reordered := _reordered(own, copy)):
+            trial_copies.overwrite(own, reordered)
+            return own
         # A copy need not have the digest of its original, which the record has.
         keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
         may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
@@ -421,7 +423,7 @@ class ModuleState:
             self.import_effects.remember(number)
         if old and record.is_internal and trial_copies.digest(own, self._own.number_of) != old.content[0]:
             self._keep_attributes(own, copy, old)
-        if not (is_first and number in self._own.rebound.spared) and trial_copies.overwrite(own, copy):
+        if not is_spared and trial_copies.overwrite(own, copy):
             # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
             unused = object()
             is_in_use = layout.is_open(type(own)) and sys.getrefcount(copy) > sys.getrefcount(unused)
@@ -757,12 +759,11 @@ def _is_own_dict(kind: type) -> bool:
     return any(each.arguments == (each.path[:1],) for each in stores)
 
 
-def _order_like(own: dict[Any, Any], copy: dict[Any, Any]) -> None:
-    """Give a dict the order of its copy, so that a different order alone does not replace its values by copies."""
-    if own.keys() == copy.keys() and list(own) != list(copy):
-        keys = {key: key for key in own}
-        for key in copy:
-            own[keys[key]] = own.pop(key)
+def _reordered(own: Any, copy: Any) -> dict[Any, Any] | None:
+    """Return a dict's own values in the order of its copy, if nothing else differs. Other objects may hold them too."""
+    if type(own) is not dict or type(copy) is not dict or own.keys() != copy.keys() or list(own) == list(copy):
+        return None
+    return found if trial_copies.are_equal(found := {key: own[key] for key in copy}, copy) else None
 
 
 def _lost_by_pickle(value: Any) -> str | None:

@@ -163,7 +163,9 @@ class Hints(NamedTuple):
     virtual_subclasses: Sequence[tuple[Route, Route]] = ()  # A library's abstract class, and one registered with it.
     orders: Mapping[int, list[int]] = {}  # The labels of some containers' items. See `item_order`.
     joined: Mapping[int, list[int]] = {}  # The leaves that share items, by the leaf that has the contents of them all.
-    rebound: Collection[int] = ()  # The objects that it has put in place of others. See `rebound_objects`.
+    # The objects that it may have put in place of others. Each has no other holder, or is in this cache with this key.
+    rebound: Mapping[int, tuple[Route, Any] | None] = {}
+    unshared: Collection[int] = ()  # Their parts that have no other holder.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

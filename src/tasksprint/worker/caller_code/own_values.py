@@ -236,7 +236,7 @@ class OwnValues:
     def _is_own_by_imports(self, field: Difference) -> bool:
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
-        is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field.top_route))
+        is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
         is_blank = own is layout.MISSING or (own is None and self.changes.may_assign(field.full_route))
         # A key that the code spells out is the same in each import, so a script that lacks it has deleted it.
         lacks_key = is_local and other is layout.MISSING and type(step) is tuple
@@ -259,7 +259,7 @@ class OwnValues:
             return False
         here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
         if here is None or (here != present and graph.REFUSED in imported):  # Only the module's source is left.
-            if not (is_asked or self._is_asked(field.top_route)):
+            if not (is_asked or self._is_asked(field)):
                 return False
             if here in (None, there) and not trial_copies.is_generator(own):
                 here, there = present, there if is_unchanged and not is_local else None
@@ -352,11 +352,11 @@ class OwnValues:
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
 
-    def _is_asked(self, top: Route) -> bool:
+    def _is_asked(self, field: Difference) -> bool:
         from tasksprint.worker.caller_code.machine_queries import MachineQueries
 
         self._queries = self._queries or MachineQueries(self.code)
-        return bool(self._queries.is_asked(top))
+        return bool(self._queries.is_asked(field.top_route))
 
     def _is_of_machine(self, field: Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""

@@ -2,15 +2,22 @@
 
 A worker usually gives the script's state to the object that it finds in the same place. After `config.ACTIVE =
 load("b")`, that would also change the cached result of `load("a")`, so the state goes into a copy instead.
+
+An assignment is no proof of a new object: it may not have run, or may have stored the same one again. The evidence is
+that only the worker's object has a second holder, or that a cache has the two objects under different keys.
 """
 
 from __future__ import annotations
 
+import gc
 import sys
+import weakref
+from collections.abc import Iterator
+from itertools import chain, pairwise
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling import by_value, layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 
@@ -23,7 +30,7 @@ class ReboundObjects:
     def stand_in(self, number: int, fields: dict[Step, Any]) -> Any:
         """Return the object that gets a record's state. `fields` are those of its holder."""
         record = self._records[number]
-        if number in self._records.hints.rebound and number not in self.spared and _is_shared(fields, record.step):
+        if number in self._records.hints.rebound and number not in self.spared and self._is_other(number, fields):
             self._compare(number, fields[record.step])
         if number not in self._different or not _is_plain(record, fields[record.step]):
             return fields[record.step]
@@ -31,7 +38,17 @@ class ReboundObjects:
         layout.set_fields(copy, layout.fields_of(fields[record.step]))
         return copy
 
+    def _is_other(self, number: int, fields: dict[Step, Any]) -> bool:
+        step = self._records[number].step
+        if weakref.getweakrefcount(fields[step]):  # Its parts may have such a reference, which would miss a copy.
+            return False
+        if entry := self._records.hints.rebound[number]:
+            keys = [key for key, result in cached_results(layout.value_at(entry[0])) if result is fields[step]]
+            return bool(keys) and entry[1] not in keys
+        return is_shared(fields, step) or (layout.is_array(fields[step]) and fields[step].base is not None)
+
     def _compare(self, start: int, value: Any) -> None:
+        """Spare an object and the parts that only it holds in the script, and find those of them that differ."""
         records, waiting, different = self._records, [(start, value)], list[int]()
         for number, own in waiting:
             record, fields = records[number], layout.fields_of(own)
@@ -47,7 +64,7 @@ class ReboundObjects:
                         different += [number] * (item != graph.KEEP and not layout.is_same_atom(item, found))
                     elif records[part].signature != layout.signature(found):
                         different.append(number)
-                    elif (records[part].parent, records[part].step) == (number, step):
+                    elif records[part].parent == number and part in records.hints.unshared:
                         waiting.append((part, found))
         for number in different:
             if number in self.spared and number not in self._different:
@@ -61,8 +78,16 @@ def _is_plain(record: graph.Record, own: Any) -> bool:
     return is_open and not hasattr(type(own), "__del__") and layout.own_dict(own) is not own
 
 
-def _is_shared(fields: dict[Step, Any], step: Step) -> bool:
-    """Return whether an object has a holder other than the one with these fields, or is a view of an array."""
+def is_shared(fields: dict[Step, Any], step: Step) -> bool:
+    """Return whether anything refers to a field's value besides its holder and this result of `fields_of`."""
     probe = dict.fromkeys([0, 1], object())
-    is_view = layout.is_array(fields[step]) and fields[step].base is not None
-    return is_view or sys.getrefcount(fields[step]) > sys.getrefcount(probe[0])
+    return sys.getrefcount(fields[step]) > sys.getrefcount(probe[0])
+
+
+def cached_results(function: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield the keys of a `functools` cache that are atoms, each with its result."""
+    parts = gc.get_referents(function) if type(function) is by_value.CachedFunction else []
+    # A cache with a size limit lists each key before its result. One without has them in a dict.
+    is_unlimited = parts and function.cache_info().maxsize is None
+    tables = (it.copy().items() for it in parts if type(it) is dict and it is not vars(function))
+    return (it for it in (chain(*tables) if is_unlimited else pairwise(parts)) if layout.is_atom(it[0]))

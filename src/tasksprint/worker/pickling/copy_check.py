@@ -91,9 +91,8 @@ def is_interchangeable(one: Any, other: Any, *, budget: int) -> bool:
 
     A copy has the code, the types and the order of its original, so `compare` does not spend time on those.
     """
-    walk = _Walk(
-        budget, None, is_exact=True, is_ordered=issubclass(type(one), (*_CONTAINERS, MappingProxyType, partial))
-    )
+    is_ordered = issubclass(type(one), (*_CONTAINERS, MappingProxyType, partial))
+    walk = _Walk(budget, None, is_exact=True, is_ordered=is_ordered)
     walk.run(one, other)
     return walk.budget >= 0 and not walk.lost and not walk.opaque and not compare(other, one).lost
 

@@ -7,7 +7,7 @@ import gc
 import sys
 import threading
 from abc import ABCMeta
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -451,6 +451,7 @@ def own_dict(value: Any) -> Any:
 def _slots(kind: type) -> dict[str, Any]:
     if kind is CellType:
         return {"cell_contents": vars(CellType)["cell_contents"]}
-    classes = kind.__mro__ if is_open(kind) and kind is not SimpleNamespace else ()
+    is_readable = is_open(kind) or issubclass(kind, set | deque)
+    classes = kind.__mro__ if is_readable and kind is not SimpleNamespace else ()
     members = ((name, it) for each in classes for name, it in vars(each).items() if name != "__dict__")
     return {name: each for name, each in members if type(each) is MemberDescriptorType}

@@ -1,0 +1,60 @@
+"""Collects the hints with which a worker tells whether the object in some place is the one that the script has there.
+
+The worker's `item_order` and `rebound_objects` use them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from tasksprint.executor.caller_code.module_objects import NumberedObject
+from tasksprint.executor.caller_code.script_code import ScriptCode
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.item_order import Items
+from tasksprint.worker.caller_code.rebound_objects import cached_results
+from tasksprint.worker.pickling.effects import ASSIGNS
+from tasksprint.worker.pickling.layout import Route
+
+Nodes = Mapping[int, NumberedObject]
+
+
+def orders(records: Mapping[int, graph.Record], nodes: Nodes) -> dict[int, list[int]]:
+    """Label the items that have positions. Mutable ones need that only if they hold what cannot be sent."""
+    found, holders = {}, set[int]()
+    parts = {number for number, each in records.items() if each.kind == graph.OPAQUE}
+    while parts := {records[each].parent for each in parts if each in records} - holders:
+        holders |= parts
+    for number, record in (it for it in records.items() if it[1].kind == graph.OBJECT and 1 in it[1].fields):
+        if not (is_list := issubclass(type(nodes[number].value), list)) or number in holders:
+            fields = (each for step, each in record.fields.items() if type(step) is int)
+            items = Items([nodes[each[0]].value if type(each) is list else each for each in fields], is_list)
+            if number in holders or items.have_fixed_labels():
+                found[number] = items.labels()
+    return found
+
+
+def rebound(numbers: Collection[int], nodes: Nodes, script: ScriptCode) -> dict[int, tuple[Route, Any] | None]:
+    """Return `Hints.rebound` for those of the objects that lie in the user's modules."""
+    past = script.past_effects() if numbers else ()
+    fields = {(id(code.objects_on(it.path)[-2]), it.path[-1]) for code, it in past if it.action == ASSIGNS}
+    held = (it for it in numbers if nodes[it].parent in nodes and nodes[nodes[it].root].place is None)
+    assigned = [it for it in held if (id(nodes[nodes[it].parent].value), nodes[it].step) in fields]
+    found: dict[int, tuple[Route, Any] | None] = {it: None for it in assigned if nodes[it].is_unshared}
+    shared = {id(nodes[it].value): it for it in assigned if it not in found}
+    for function in (it.value for it in nodes.values() if it.kind == graph.NAMED) if shared else ():
+        entries = [(key, shared[id(result)]) for key, result in cached_results(function) if id(result) in shared]
+        counts = Counter(number for _, number in entries)  # A function may return one object for all arguments.
+        for key, number in (it for it in entries if counts[it[1]] == 1):
+            found[number] = (function.__module__, *function.__qualname__.split(".")), key
+    return found
+
+
+def unshared_in(tops: Collection[int], nodes: Nodes) -> set[int]:
+    """Return some objects, and the parts that only they hold."""
+    found = set(tops)
+    for number, node in nodes.items() if tops else ():  # Parents come first.
+        if node.is_unshared and node.parent in found:
+            found.add(number)
+    return found
