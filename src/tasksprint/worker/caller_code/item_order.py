@@ -64,13 +64,17 @@ def _label(value: Any, depth: int) -> int:
     return fingerprint((layout.signature(value), total))
 
 
-def arrange(container: Any, own: list[int], labels: list[int]) -> None:
-    """Order items with `own` labels like the script's, unless both sides have a label that the other lacks."""
+def arrange(container: Any, own: list[int], labels: list[int]) -> bool:
+    """Order items with `own` labels like the script's, unless both sides have a label that the other lacks.
+
+    Return whether any item may have moved.
+    """
     if own == labels[: len(own)] or not ({*own} <= {*labels} or {*labels} <= {*own}):
-        return
+        return False
     positions, values = defaultdict(list), Items.of(container).values
     for at, label in enumerate(own):
         positions[label].append(at)
     order, size = [positions[each].pop(0) for each in labels if positions[each]], len(values) // len(own)
     order += sorted(at for each in positions.values() for at in each)
     layout.set_items(container, dict(enumerate(each for at in order for each in values[at * size : (at + 1) * size])))
+    return True

@@ -223,7 +223,7 @@ class ModuleState:
             self._unfilled(root)
         except _Unavailable:
             return
-        fields: dict[int, dict[Step, Any]] = {}
+        fields, moved = dict[int, dict[Step, Any]](), set[int]()
         for number in (numbers := self._unlocated.pop(root, [])):
             record = self._records.snapshot.records[number]
             if record.parent in self._objects and number not in self._objects:
@@ -231,8 +231,9 @@ class ModuleState:
                     fields[record.parent] = layout.fields_of(self._objects[record.parent])
                 if self._can_stand_for(record, fields[record.parent].get(record.step, MISSING)):
                     self._own.bind(number, self._own.rebound.stand_in(number, fields[record.parent]))
-                    self._own_values.arrange(number, self._objects[number])
-        self._locate_files([root, *numbers])
+                    if self._own_values.arrange(number, self._objects[number]) or record.parent in moved:
+                        moved.add(number)
+        self._locate_files([root, *numbers], moved)
         self._obtain(root)
         self._share_items({*numbers})
         self._compared.add(root)
@@ -254,10 +255,12 @@ class ModuleState:
                     if number in copied:
                         trial_copies.overwrite(self._objects[number], copy)
 
-    def _locate_files(self, numbers: list[int]) -> None:
+    def _locate_files(self, numbers: list[int], moved: set[int]) -> None:
         """Find the open files and databases that the script has moved, among the fields of these records' objects."""
         files = (it for it in numbers if it in self._records.hints.files and it not in self._applied)
-        lost = [it for it in files if it not in self._objects or self._files.differs(it, self._objects[it])]
+        lost = [
+            it for it in files if it in moved or it not in self._objects or self._files.differs(it, self._objects[it])
+        ]
         holders = (it for it in numbers if lost and it in self._objects and self._records[it].kind != graph.LEAF)
         parts = (it for number in holders for it in layout.fields_of(self._objects[number]).values())
         free = [it for it in parts if self._own.number_of(it) in (None, *lost)]

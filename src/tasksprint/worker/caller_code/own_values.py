@@ -135,14 +135,15 @@ class OwnValues:
         self._own_fields.update([route] if is_own else ())
         return is_own
 
-    def arrange(self, number: int, container: Any) -> None:
-        """Give a container the script's order. If its labels can change, its order must differ in a fresh import."""
+    def arrange(self, number: int, container: Any) -> bool:
+        """Apply `item_order.arrange`. If the labels can change, a fresh import must show that the order varies."""
         if labels := self.records.hints.orders.get(number):
             own, route = (items := item_order.Items.of(container)).labels(), self.users.route_of(number)
             is_permuted = own != labels and sorted(own) == sorted(labels) and route[0] in self.code.modules
             fresh = (self._imported(None, seed).get((item_order.ORDER, *route)) for seed in _OTHER_HASH_SEEDS)
             if items.have_fixed_labels() or (is_permuted and any(it and [*it.values()] != own for it in fresh)):
-                item_order.arrange(container, own, labels)
+                return item_order.arrange(container, own, labels)
+        return False
 
     def _outlasts_late_import(self, field: Difference) -> bool:
         """Return whether this worker keeps a change that it has made before the script imported the module.
