@@ -45,6 +45,7 @@ CASES = {
     "swapped attributes": ("list(map(Shard, KEYS[:2]))", "TABLE[0].key, TABLE[1].key = KEYS[1], KEYS[0]", SHARDS),
     "swapped through a method": ("list(map(Shard, KEYS[:2]))", SWAP, SHARDS),
     "swapped inside keys": ("dict.fromkeys(map(Shard, KEYS[:2]))", SWAP, SHARDS),
+    "an appended item": ("list(set(KEYS))", "TABLE.append(key)", "list(map(KEYS.index, TABLE))"),
     "another member": ("set(KEYS[:3])", "TABLE.remove(key); TABLE.add(KEYS[3])", "[key in TABLE for key in KEYS]"),
 }
 

@@ -112,6 +112,10 @@ class OwnValues:
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self.is_like_script()
+        is_definition = type(other) is graph.Record and other.kind in (graph.NAMED, graph.FUNCTION)
+        if is_alike and is_definition and type(step) is int:  # A set orders these by their addresses.
+            items = layout.fields_of(value_at(field.route)).values()
+            has_moved = any(it is not own and layout.signature(it) == other.signature for it in items)
         is_taken = has_moved or records.part(records.path(holder)[0], field.top) in intent.taken
         is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
