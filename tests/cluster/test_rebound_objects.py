@@ -59,6 +59,11 @@ def test_the_base_of_a_replaced_view_stays_as_it_is(tmp_path):
     compare(tmp_path, [("0", ("ALL = numpy.arange(4)\nACTIVE = ALL[:2]", "ALL"), "lab.ACTIVE = lab.ALL[2:]")])
 
 
+def test_an_augmented_assignment_to_a_view_changes_its_base(tmp_path):
+    holder = "load = functools.cache(make)\nACTIVE = load(4)[:2]", "load(4)"
+    compare(tmp_path, [("numpy.arange(n)", holder, "lab.ACTIVE *= 2")])
+
+
 def test_another_holder_sees_a_change_in_place_despite_an_assignment(tmp_path):
     changes = [
         "lab.ACTIVE |= {2}",
