@@ -149,7 +149,7 @@ class ModuleObjects:
                     larger += smaller
                     groups |= dict.fromkeys(smaller, larger)
         found = {}
-        for group in (each for number, each in groups.items() if each[1:] and each[0] == number):
+        for group in (each for number, each in groups.items() if len(each) > 1 and each[0] == number):
             contents, root = [self.nodes[each].value.copy() for each in group], self.nodes[group[0]].root
             found[self._add(NumberedObject(contents, graph.LEAF, -1, "", root, key=id(contents)))] = group
         return found
@@ -314,6 +314,7 @@ class ModuleObjects:
         is_class = node.kind == graph.NAMED and isinstance(value, type)
         is_namespace = is_class or (node.kind == graph.ROOT and node.place is None)
         items: dict[Step, Any] = {}
+        # This counts references, so it must come before any variable or node holds one of the values.
         unshared = {step for step in found if type(found[step]) not in blobs.SIMPLE and not is_shared(found, step)}
         for step, each in found.items():
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.

@@ -114,6 +114,7 @@ def _tests_globals(function: Code) -> bool:
 
 
 def _uses_a_result(function: Code) -> bool:
+    """Return whether a test may depend on a call such as `id(Model)`, and so have another outcome in a worker."""
     return any(each.action == effects.CALLS for each in function.effects)
 
 

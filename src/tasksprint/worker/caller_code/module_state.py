@@ -229,6 +229,7 @@ class ModuleState:
             if record.parent in self._objects and number not in self._objects:
                 if record.parent not in fields:
                     fields[record.parent] = layout.fields_of(self._objects[record.parent])
+                # `stand_in` counts references, so no variable may hold the field's value.
                 if self._can_stand_for(record, fields[record.parent].get(record.step, MISSING)):
                     self._own.bind(number, self._own.rebound.stand_in(number, fields[record.parent]))
                     if self._own_values.arrange(number, self._objects[number]) or record.parent in moved:
@@ -438,7 +439,10 @@ class ModuleState:
         return self._own.bind(number, copy)
 
     def _compare_leaf(self, own: Any, digest: bytes) -> tuple[bool, bool]:
-        """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it."""
+        """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it.
+
+        This also gives the leaf's parts the script's state, because that can make an equal leaf a different one.
+        """
         parts: list[int | None] = []
 
         def number_of(value: Any) -> int | None:
@@ -446,7 +450,7 @@ class ModuleState:
             return parts[-1]
 
         is_same, has_keys = trial_copies.digest(own, number_of) == digest, type(own) in (set, frozenset, dict, Counter)
-        for part in filter(None, parts) if has_keys or not is_same else ():  # A part may stand for another object now.
+        for part in filter(None, parts) if has_keys or not is_same else ():
             with suppress(_Unavailable):
                 self._obtain(part)
         return is_same, has_keys and any(parts) and not all(map(own.__contains__, own))
@@ -624,7 +628,7 @@ class ModuleState:
             layout.set_items(
                 value, {step: it for step in order if (it := new.get(step, own.get(step, MISSING))) is not MISSING}
             )
-            # A key that has lost its step may now have a position instead, so it must not be deleted.
+            # All items are set now. Deleting an old step would remove a key that the record lists by its position.
             changed = {step: each for step, each in changed.items() if isinstance(step, str)}
         for step, each in changed.items():
             if not isinstance(step, int):

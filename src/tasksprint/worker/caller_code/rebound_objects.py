@@ -40,7 +40,7 @@ class ReboundObjects:
 
     def _is_other(self, number: int, fields: dict[Step, Any]) -> bool:
         step = self._records[number].step
-        if weakref.getweakrefcount(fields[step]):  # Its parts may have such a reference, which would miss a copy.
+        if weakref.getweakrefcount(fields[step]):  # A part's weak reference to it would not lead to the copy.
             return False
         if entry := self._records.hints.rebound[number]:
             keys = [key for key, result in cached_results(layout.value_at(entry[0])) if result is fields[step]]
@@ -80,7 +80,7 @@ def _is_plain(record: graph.Record, own: Any) -> bool:
 
 def is_shared(fields: dict[Step, Any], step: Step) -> bool:
     """Return whether anything refers to a field's value besides its holder and this result of `fields_of`."""
-    probe = dict.fromkeys([0, 1], object())
+    probe = dict.fromkeys([0, 1], object())  # An object with two holders. The raw count depends on Python's version.
     return sys.getrefcount(fields[step]) > sys.getrefcount(probe[0])
 
 
