@@ -55,13 +55,16 @@ def test_a_cached_result_is_another_object_only_under_another_key(tmp_path):
     compare(tmp_path, list(product([VALUES["dict"], VALUES["set"]], holders, changes)))
 
 
-def test_the_base_of_a_replaced_view_stays_as_it_is(tmp_path):
-    compare(tmp_path, [("0", ("ALL = numpy.arange(4)\nACTIVE = ALL[:2]", "ALL"), "lab.ACTIVE = lab.ALL[2:]")])
-
-
-def test_an_augmented_assignment_to_a_view_changes_its_base(tmp_path):
-    holder = "load = functools.cache(make)\nACTIVE = load(4)[:2]", "load(4)"
-    compare(tmp_path, [("numpy.arange(n)", holder, "lab.ACTIVE *= 2")])
+def test_the_base_of_a_view_changes_only_if_the_script_writes_into_it(tmp_path):
+    holder = "@functools.cache\ndef load(n): return make(n)\nACTIVE = load(1)[:2]", "load(1)"
+    changes = [
+        "lab.ACTIVE *= 2",
+        "if not lab: lab.ACTIVE = 0\nlab.ACTIVE[0] = 9",
+        "kept = lab.ACTIVE = lab.ACTIVE * 2",
+        "vars(lab).update(ACTIVE=lab.load(1)[2:])",
+        "lab.ACTIVE = lab.load(2)[:2]",
+    ]
+    compare(tmp_path, list(product(["numpy.arange(4) + n"], [holder], changes)))
 
 
 def test_another_holder_sees_a_change_in_place_despite_an_assignment(tmp_path):

@@ -22,6 +22,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.array_memory import placements
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
@@ -170,6 +171,7 @@ class ModuleSnapshots:
             joined=self._joined,
             rebound=(rebound := object_hints.rebound(parts.values(), nodes, script)),
             unshared=object_hints.unshared_in(rebound, nodes),
+            arrays=placements({it: nodes[it].value for it in parts.values()}),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

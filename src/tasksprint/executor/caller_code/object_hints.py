@@ -5,16 +5,15 @@ The worker's `item_order` and `rebound_objects` use them.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any
 
 from tasksprint.executor.caller_code.module_objects import NumberedObject
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.array_memory import root_or_self
 from tasksprint.worker.caller_code.item_order import Items
-from tasksprint.worker.caller_code.rebound_objects import cached_results
-from tasksprint.worker.pickling.bytecode import augmented_lines
+from tasksprint.worker.caller_code.rebound_objects import cached_keys
 from tasksprint.worker.pickling.effects import ASSIGNS
 from tasksprint.worker.pickling.layout import Route
 
@@ -39,17 +38,15 @@ def orders(records: Mapping[int, graph.Record], nodes: Nodes) -> dict[int, list[
 def rebound(numbers: Collection[int], nodes: Nodes, script: ScriptCode) -> dict[int, tuple[Route, Any] | None]:
     """Return `Hints.rebound` for those of the objects that lie in the user's modules."""
     past = script.past_effects() if numbers else ()
-    fields = {(id(code.objects_on(it.path)[-2]), it.path[-1]): (code, it) for code, it in past if it.action == ASSIGNS}
+    fields = {(id(code.objects_on(it.path)[-2]), it.path[-1]) for code, it in past if it.action == ASSIGNS}
     held = (it for it in numbers if nodes[it].parent in nodes and nodes[nodes[it].root].place is None)
-    stores = {it: store for it in held if (store := fields.get((id(nodes[nodes[it].parent].value), nodes[it].step)))}
-    assigned = [it for it, (code, store) in stores.items() if store.lines.start not in augmented_lines(code.code)]
+    assigned = [it for it in held if (id(nodes[nodes[it].parent].value), nodes[it].step) in fields]
     found: dict[int, tuple[Route, Any] | None] = {it: None for it in assigned if nodes[it].is_unshared}
-    shared = {id(nodes[it].value): it for it in assigned if it not in found}
-    for function in (it.value for it in nodes.values() if it.kind == graph.NAMED) if shared else ():
-        entries = [(key, shared[id(result)]) for key, result in cached_results(function) if id(result) in shared]
-        counts = Counter(number for _, number in entries)  # A function may return one object for all arguments.
-        for key, number in (it for it in entries if counts[it[1]] == 1):
-            found[number] = (function.__module__, *function.__qualname__.split(".")), key
+    roots = {it: id(root_or_self(nodes[it].value)) for it in assigned}
+    for function in (it.value for it in nodes.values() if it.kind == graph.NAMED) if assigned else ():
+        keys = cached_keys(function)  # A function may return one object for all arguments.
+        for number in (it for it in assigned if len(keys.get(roots[it], ())) == 1) if keys else ():
+            found[number] = (function.__module__, *function.__qualname__.split(".")), keys[roots[number]][0]
     return found
 
 

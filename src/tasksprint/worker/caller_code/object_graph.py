@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from tasksprint.worker.caller_code.array_memory import Placement
 from tasksprint.worker.caller_code.owners import Names
 from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -166,6 +167,7 @@ class Hints(NamedTuple):
     # The objects that it may have put in place of others. Each has no other holder, or is in this cache with this key.
     rebound: Mapping[int, tuple[Route, Any] | None] = {}
     unshared: Collection[int] = ()  # Their parts that have no other holder.
+    arrays: Mapping[int, Placement] = {}
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -12,18 +12,19 @@ from __future__ import annotations
 import gc
 import sys
 import weakref
-from collections.abc import Iterator
+from collections import defaultdict
 from itertools import chain, pairwise
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.array_memory import ArrayMemory, root_or_self
 from tasksprint.worker.pickling import by_value, layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 
 class ReboundObjects:
     def __init__(self, records: graph.Records) -> None:
-        self._records = records
+        self._records, self._arrays = records, ArrayMemory()
         self.spared: set[int] = set()  # The records whose state must not go into the object that was found.
         self._different: set[int] = set()  # Those of them whose objects differ, or have a part that does.
 
@@ -32,6 +33,8 @@ class ReboundObjects:
         record = self._records[number]
         if number in self._records.hints.rebound and number not in self.spared and self._is_other(number, fields):
             self._compare(number, fields[record.step])
+        if (placement := self._records.hints.arrays.get(number)) and layout.is_array(fields[record.step]):
+            return self._arrays.stand_in(fields[record.step], placement, is_replaced=number in self._different)
         if number not in self._different or not _is_plain(record, fields[record.step]):
             return fields[record.step]
         copy = layout.new_empty(type(fields[record.step]))
@@ -43,9 +46,10 @@ class ReboundObjects:
         if weakref.getweakrefcount(fields[step]):  # A part's weak reference to it would not lead to the copy.
             return False
         if entry := self._records.hints.rebound[number]:
-            keys = [key for key, result in cached_results(layout.value_at(entry[0])) if result is fields[step]]
+            keys = cached_keys(layout.value_at(entry[0]))[id(root_or_self(fields[step]))]
             return bool(keys) and entry[1] not in keys
-        return is_shared(fields, step) or (layout.is_array(fields[step]) and fields[step].base is not None)
+        is_view = number in self._records.hints.arrays and getattr(fields[step], "base", None) is not None
+        return is_shared(fields, step) or (is_view and not self._records.hints.arrays[number][1])
 
     def _compare(self, start: int, value: Any) -> None:
         """Spare an object and the parts that only it holds in the script, and find those of them that differ."""
@@ -84,10 +88,14 @@ def is_shared(fields: dict[Step, Any], step: Step) -> bool:
     return sys.getrefcount(fields[step]) > sys.getrefcount(probe[0])
 
 
-def cached_results(function: Any) -> Iterator[tuple[Any, Any]]:
-    """Yield the keys of a `functools` cache that are atoms, each with its result."""
+def cached_keys(function: Any) -> dict[int, list[Any]]:
+    """Return the keys of a `functools` cache that are atoms, by the `id` of their result, or of an array's root."""
     parts = gc.get_referents(function) if type(function) is by_value.CachedFunction else []
     # A cache with a size limit lists each key before its result. One without has them in a dict.
     is_unlimited = parts and function.cache_info().maxsize is None
     tables = (it.copy().items() for it in parts if type(it) is dict and it is not vars(function))
-    return (it for it in (chain(*tables) if is_unlimited else pairwise(parts)) if layout.is_atom(it[0]))
+    found = defaultdict(list)
+    for key, result in chain(*tables) if is_unlimited else pairwise(parts):
+        if layout.is_atom(key):
+            found[id(root_or_self(result))].append(key)
+    return found
