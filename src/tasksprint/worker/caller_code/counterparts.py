@@ -8,8 +8,12 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.rebound_objects import ReboundObjects
-from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling import layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
+
+
+class Unavailable(Exception):
+    """An object of the script cannot be rebuilt in this process."""
 
 
 class Counterparts:
@@ -39,6 +43,10 @@ class Counterparts:
         if layout.has_identity(type(value)) and self.records[number].kind not in (graph.NAMED, graph.SCRIPT):
             self._numbers[id(value)] = number
         return value
+
+    def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
+        """Make the present state the one to which an import rewinds an object. A leaf has no `fields`."""
+        self.rewinders[number] = trial_copies.restorer(self.objects[number]) if fields is None else fields
 
     def forget(self, number: int) -> None:
         for table in (self.applied, self.originals, self.rewinders):

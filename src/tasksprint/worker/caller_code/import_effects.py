@@ -54,7 +54,7 @@ class ImportEffects:
             self.is_rewound = was_rewound
             after = {number: layout.fields_again(value, before[number]) for number, value in values.items()}
             for number in rewound:
-                self.remember(number, after.get(number))
+                own.remember(number, after.get(number))
             for restorer in filter(None, restorers):
                 restorer()
             for number in (it for it, fields in after.items() if fields is not before[it]):
@@ -124,7 +124,3 @@ class ImportEffects:
     def end_rewinding(self) -> None:
         """Let later imports see the present state, because all imports at the top of the script have run."""
         self._own.rewinders = dict.fromkeys(self._own.rewinders)
-
-    def remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
-        """Make the present state the one to which an import rewinds an object. A leaf has no `fields`."""
-        self._own.rewinders[number] = trial_copies.restorer(self._own.objects[number]) if fields is None else fields

@@ -9,12 +9,15 @@ from tasksprint.worker.caller_code.field_users import FieldUsers
 from tasksprint.worker.caller_code.resolved_paths import is_followed
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, CONTAINER_METHODS, Effect
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import WEAK_DICTS
 
 
-def is_memo(users: FieldUsers, route: Route) -> bool:
-    """Return whether the functions that use a global or an attribute only memoize in it, and the script leaves it."""
-    if users.is_among(route, users.records.uses.mentioned):
+def is_memo(users: FieldUsers, number: int, value: object) -> bool:
+    """Return whether the functions that use a record's object only memoize in it, and the script leaves it."""
+    is_configured = users.records.hints.changed_results.get(number)  # The script has changed one of its items.
+    if is_configured or not issubclass(type(value), (dict, *WEAK_DICTS)) or users.records[number].parent < 0:
+        return False
+    if users.is_among(route := users.route_of(number), users.records.uses.mentioned):
         return False
     name, functions = route[-1], users.functions(route)
     fillers = [each for each in functions if not all(_empties(it, name) for it in each.effects if name in it.path)]

@@ -10,45 +10,35 @@ are set, so what an initializer or a call has stored in the other fields stays.
 
 from __future__ import annotations
 
-import io
 import marshal
-import pickle
 import sys
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
 from importlib import import_module
-from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.counterparts import Counterparts
-from tasksprint.worker.caller_code.factory_classes import StandIns
+from tasksprint.worker.caller_code.counterparts import Counterparts, Unavailable
 from tasksprint.worker.caller_code.grown_lists import GrownLists
 from tasksprint.worker.caller_code.import_effects import ImportEffects
+from tasksprint.worker.caller_code.leaves import Leaves
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.unsent_receivers import MissingReceivers
-from tasksprint.worker.pickling import by_value, bytecode, effects, given, layout, transient, trial_copies, unpickling
+from tasksprint.worker.pickling import by_value, bytecode, effects, layout, transient
 from tasksprint.worker.pickling.layout import MISSING, Step
-from tasksprint.worker.pickling.shared_memory import is_in_file
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
-
-
-class _Unavailable(Exception):
-    """An object of the script cannot be rebuilt in this process."""
 
 
 class ModuleState:
@@ -58,7 +48,8 @@ class ModuleState:
         self._own_values, self._records = own_values, own_values.records
         self._own = own = Counterparts(self._records)
         self._objects, self._applied, self._originals = own.objects, own.applied, own.originals
-        self.import_effects = ImportEffects(own, self._copy_of)
+        self._leaves = Leaves(own, own_values, self._obtain)
+        self.import_effects = ImportEffects(own, self._leaves.copy_of)
         self._flags = SetupFlags(own_values.users)
         self._lists = GrownLists()
         self.receivers = MissingReceivers(own)
@@ -183,14 +174,14 @@ class ModuleState:
         """Import the module that owns an object, if that is possible."""
         root = self._records[self._records.path(number)[0]]
         if root.kind == graph.ROOT:
-            with suppress(_Unavailable):
+            with suppress(Unavailable):
                 self._import(root.content[0], import_module)
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to, or a placeholder if there is none."""
         try:
             return self._obtain(number)
-        except _Unavailable as error:
+        except Unavailable as error:
             return Unsendable(f"{self._records.describe(number)} cannot be sent to the workers: {error}")
 
     @contextmanager
@@ -221,7 +212,7 @@ class ModuleState:
         """Find the objects of a module and then compare them, unless the module cannot be imported."""
         try:
             self._unfilled(root)
-        except _Unavailable:
+        except Unavailable:
             return
         fields, moved = dict[int, dict[Step, Any]](), set[int]()
         for number in (numbers := self._unlocated.pop(root, [])):
@@ -236,25 +227,12 @@ class ModuleState:
                         moved.add(number)
         self._locate_files([root, *numbers], moved)
         self._obtain(root)
-        self._share_items({*numbers})
+        self._leaves.share_items({*numbers})
         self._compared.add(root)
 
     def _can_stand_for(self, record: Record, own: Any) -> bool:
         is_free = own is not MISSING and self._own.number_of(own) is None
         return is_free and record.signature in (layout.signature(own), graph.ANY)
-
-    def _share_items(self, numbers: set[int]) -> None:
-        """Make the containers that have got copies of the script's items share those, as they do in the script.
-
-        An unchanged container keeps this worker's items, because objects outside its group may hold them too.
-        """
-        for whole, group in self._records.hints.joined.items():
-            present = (it for it in group if it in numbers and it in self._objects and it not in self._records.changes)
-            copied = {it for it in present if it in self._own.rewinders or not self._own.is_original(it)}
-            with suppress(_Unavailable):
-                for number, copy in zip(group, self._obtain(whole), strict=True) if len(copied) > 1 else ():
-                    if number in copied:
-                        trial_copies.overwrite(self._objects[number], copy)
 
     def _locate_files(self, numbers: list[int], moved: set[int]) -> None:
         """Find the open files and databases that the script has moved, among the fields of these records' objects."""
@@ -278,7 +256,7 @@ class ModuleState:
                 return load(name)
             except Exception as error:
                 self._failed_imports[name] = f"importing {name} has failed with {type(error).__name__}: {error}"
-        raise _Unavailable(self._failed_imports[name])
+        raise Unavailable(self._failed_imports[name])
 
     def _find(self, number: int) -> None:
         may_be_unlocated = self._unlocated and number not in self._objects
@@ -286,21 +264,21 @@ class ModuleState:
             self._locate(root)
 
     def _obtain(self, number: int) -> Any:
-        """Return the object for a record, in the script's state. Raise `_Unavailable` if there is none."""
+        """Return the object for a record, in the script's state. Raise `Unavailable` if there is none."""
         self._find(number)
         if number not in self._objects and self._records[number].kind == graph.OBJECT:
             self._obstacle(number)  # This compares the modules that own its parts, and one of them may need it too.
         if number in self._applied:
             if number not in self._objects:
-                raise _Unavailable("it contains itself")
+                raise Unavailable("it contains itself")
             return self._objects[number]
         record = self._applied[number] = self._records[number]
         try:
             if record.kind == graph.LEAF:
-                return self._leaf(number, None)
+                return self._leaves.update(number, None)
             if record.kind == graph.TUPLE:
                 return self._tuple(number)
-            self._unfilled(number)
+            value = self._unfilled(number)
         except BaseException:
             del self._applied[number]
             raise
@@ -310,7 +288,7 @@ class ModuleState:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
-        elif not (record.is_whole or number in self._files.moved or self._is_memo(number)):
+        elif not (record.is_whole or number in self._files.moved or is_memo(self._own_values.users, number, value)):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]
 
@@ -327,10 +305,10 @@ class ModuleState:
             for name in names:
                 found = getattr(found, name, None)
             if found is None:
-                raise _Unavailable(f"importing {content[0]} does not create {content[1]}")
+                raise Unavailable(f"importing {content[0]} does not create {content[1]}")
             return found
         if reason := self._obstacle(number):
-            raise _Unavailable(reason)
+            raise Unavailable(reason)
         self._own.built.add(number)
         if record.kind == graph.OBJECT:
             return _new_instance(self._obtain(content), record)
@@ -373,133 +351,9 @@ class ModuleState:
             for step, item in self._records[number].fields.items()
         ]
         if any(each is MISSING for each in items):
-            raise _Unavailable(self._obstacle(number) or "one of its items cannot be rebuilt")
+            raise Unavailable(self._obstacle(number) or "one of its items cannot be rebuilt")
         is_same = own is not None and len(own) == len(items) and all(a is b for a, b in zip(own, items, strict=True))
         return own if is_same else self._own.bind(number, tuple(items))
-
-    def _leaf(self, number: int, old: Record | None) -> Any:
-        record, own, is_first = self._records[number], self._objects.get(number, MISSING), old is None
-        digest, data = record.content
-        for (function,) in record.fields.values():  # These are the functions of a descriptor or a cache.
-            if function in self._objects:
-                self._obtain(function)
-        if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
-            return own  # The file is newer than the script's pickle of it.
-        is_same, is_stale = self._compare_leaf(own, digest) if is_first and own is not MISSING else (False, False)
-        if is_same and not is_stale:
-            if not record.is_whole and (lost := _lost_by_pickle(own)):
-                self._records.report(number, None, f"its pickle leaves out {lost}")
-            return own
-        try:
-            if data is None:
-                raise _Unavailable("it is too large")
-            copy = self._load_beside(number, data) if is_first and own is not MISSING else self._load(data)
-        except _Unavailable as error:
-            if own is MISSING:
-                raise
-            # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
-            is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
-            is_kept = is_made or self._is_unused_function(number) or self._is_memo(number)
-            if not (is_kept or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
-                self._records.report(number, None, f"it cannot be sent, because {error}")
-            return own
-        if is_first and copy is own:
-            return own
-        if own is MISSING:
-            return self._own.bind(number, copy)
-        copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
-        is_spared = is_first and number in self._own.rebound.spared
-        if is_first and not is_spared and (reordered := _reordered(own, copy)):
-            trial_copies.overwrite(own, reordered)
-            return own
-        # A copy need not have the digest of its original, which the record has.
-        keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
-        may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
-        may_be_equal &= not is_stale
-        if is_first and ((may_be_equal and trial_copies.are_equal(own, copy)) or keeps_own(copy) or keeps_own(record)):
-            return own
-        if lost := _lost_by_pickle(own):
-            # If its own copy equals the script's, the only difference is what every copy loses.
-            if is_first and record.is_whole and trial_copies.are_equal(self._copy_of(own), copy):
-                return own
-            self._records.report(number, None, f"its pickle leaves out {lost}")
-        if number not in self._own.rewinders:
-            self.import_effects.remember(number)
-        if old and record.is_internal and trial_copies.digest(own, self._own.number_of) != old.content[0]:
-            self._keep_attributes(own, copy, old)
-        if not is_spared and trial_copies.overwrite(own, copy):
-            # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
-            unused = object()
-            is_in_use = layout.is_open(type(own)) and sys.getrefcount(copy) > sys.getrefcount(unused)
-            for *_, part in islice(layout.walk(own), layout.SEARCHED_OBJECTS if is_in_use else 0):
-                layout.replace_in(part, {id(copy): own})
-            return own
-        if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
-            self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
-        return self._own.bind(number, copy)
-
-    def _compare_leaf(self, own: Any, digest: bytes) -> tuple[bool, bool]:
-        """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it.
-
-        This also gives the leaf's parts the script's state, because that can make an equal leaf a different one.
-        """
-        parts: list[int | None] = []
-
-        def number_of(value: Any) -> int | None:
-            parts.append(self._own.number_of(value))
-            return parts[-1]
-
-        is_same, has_keys = trial_copies.digest(own, number_of) == digest, type(own) in (set, frozenset, dict, Counter)
-        for part in filter(None, parts) if has_keys or not is_same else ():
-            with suppress(_Unavailable):
-                self._obtain(part)
-        return is_same, has_keys and any(parts) and not all(map(own.__contains__, own))
-
-    def _keep_attributes(self, own: Any, copy: Any, old: Record) -> None:
-        """Give a new copy of a leaf the worker's value of each attribute that the script has not changed."""
-        is_inline = old.kind == graph.LEAF and type(old.content[1]) is tuple  # An earlier upload may be gone.
-        if is_inline and layout.is_open(type(own)) and type(own) is type(copy):
-            digest = partial(trial_copies.digest, number_of=self._own.number_of)
-            before, new = layout.fields_of(self._load(old.content[1])), layout.fields_of(copy)
-            for step, each in layout.fields_of(own).items():
-                if isinstance(step, str) and digest(before.get(step)) == digest(new.get(step)):
-                    layout.set_field(copy, step, each)
-
-    def _load_beside(self, number: int, data: Any) -> Any:
-        """Load a leaf that the worker has too. Return the worker's if a copy would only duplicate its classes."""
-        stand_ins, copy = StandIns(own := self._objects[number], self._own.number_of), MISSING
-        try:
-            copy = self._load(data, stand_ins.replacements())
-        except _Unavailable:
-            if not stand_ins.are_used:
-                raise
-        if not stand_ins.are_used:
-            return copy
-        if copy is MISSING or not trial_copies.are_equal(own, copy):
-            return self._load(data)
-        for kind, name, *values in (differences := list(stand_ins.differences())):
-            field = Difference(number, self._own_values.users.route_of(number), name, *values)
-            if kind is own and self._own_values.changes.is_written(field):
-                self._records.report(number, name, "each worker keeps its own version of a class that a function makes")
-        # The script may have overridden an entry of a registry, which the hook of the copy then repeats.
-        return self._load(data) if differences else own
-
-    def _copy_of(self, own: Any) -> Any:
-        with suppress(Exception):
-            return self._load(trial_copies.dumps(own, self._own.number_of)[1])
-        return MISSING
-
-    def _load(self, data: Any, replacements: Mapping[int, Any] = {}) -> Any:
-        try:
-            pickled, buffers = given.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
-            unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
-            unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
-            unpickler.replacements = replacements
-            return unpickler.load()
-        except _Unavailable:
-            raise
-        except Exception as error:
-            raise _Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from None
 
     # --- Setting fields ---
 
@@ -515,7 +369,7 @@ class ModuleState:
 
     def _update_all(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            with suppress(_Unavailable):
+            with suppress(Unavailable):
                 self._update(number)
 
     def _update(self, number: int) -> None:
@@ -527,7 +381,7 @@ class ModuleState:
             self._records.report(number, None, f"it cannot be sent, because {new.content}")
         elif new.kind != graph.LEAF:
             self._fill(number, old)
-        elif (after := self._leaf(number, old)) is not before:
+        elif (after := self._leaves.update(number, old)) is not before:
             for holder, record in self._applied.items():
                 if [number] in record.fields.values() and record.kind != graph.TUPLE:
                     fields = layout.fields_of(self._objects[holder])
@@ -546,7 +400,7 @@ class ModuleState:
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             if number not in self._own.built:  # No import has seen it empty, and it may be a key that needs its hash.
-                self.import_effects.remember(number, own)
+                self._own.remember(number, own)
         # `is_original` visits all holders of the object, so it is asked last.
         has_own_keys = old is None and not own.keys() <= record.fields.keys() and self._own.is_original(number)
         if has_own_keys and (keys := self._own_values.own_keys(number, own, self._objects)):
@@ -679,34 +533,24 @@ class ModuleState:
                 return own
         try:
             return self._obtain(number)
-        except _Unavailable as error:
+        except Unavailable as error:
             if holder not in self._objects:  # A new tuple cannot be built without this item.
                 raise
             self._own.unsent[holder].update(() if isinstance(step, int) else [step])
             # A library computes a cached property again, unless the script may have changed it.
-            kind: type = type(self._objects[holder])
+            kind: type = type(value := self._objects[holder])
             is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)
-            if own is MISSING and not isinstance(step, str) and self._is_memo(holder):
-                self.reopened.expect(holder, self._objects[holder], step)
+            if own is MISSING and not isinstance(step, str) and is_memo(self._own_values.users, holder, value):
+                self.reopened.expect(holder, value, step)
                 is_cache = True
             if not is_cache or step in self._records.snapshot.intent.mentioned:
                 self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
-    # --- Values that belong to this process ---
+    def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
+        return is_first and self._own_values.is_own(self._own, holder, step, own, other)
 
-    def _is_memo(self, number: int) -> bool:
-        users, is_dict = self._own_values.users, issubclass(type(self._objects[number]), (dict, *layout.WEAK_DICTS))
-        if self._records.hints.changed_results.get(number):  # The script has configured one of its items.
-            return False
-        return is_dict and self._records[number].parent >= 0 and is_memo(users, users.route_of(number))
-
-    def _is_unused_function(self, number: int) -> bool:
-        """Return whether an object is a module's function that none of the user's code names, such as a test."""
-        if type(self._objects[number]) is not FunctionType:
-            return False
-        users = self._own_values.users
-        return len(route := users.route_of(number)) == 2 and not users.may_have_run(route)
+    # --- The results of setups ---
 
     def _is_sendable(self, number: int) -> bool:
         self._find(number)
@@ -718,7 +562,7 @@ class ModuleState:
         After a failure, the worker repeats the setup, so warnings that concern only this object are dropped.
         """
         unsent_count, is_built = sum(map(len, self._own.unsent.values())), False
-        with self._records.postponing() as reports, suppress(_Unavailable):
+        with self._records.postponing() as reports, suppress(Unavailable):
             if number not in self._objects:
                 self._obtain(number)
             is_built = sum(map(len, self._own.unsent.values())) == unsent_count
@@ -734,15 +578,6 @@ class ModuleState:
                 return True
             part = self._records[part].parent
         return False
-
-    def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
-        if not is_first or holder < 0 or not self._own.is_original(holder):
-            return False
-        has_moved = isinstance(step, int) and any(
-            layout.is_atom(other) and layout.is_same_atom(other, each)
-            for each in self._originals.get(holder, {}).values()
-        )
-        return self._own_values.is_own(holder, step, own, other, has_moved=has_moved)
 
 
 def _new_instance(kind: Any, record: Record) -> Any:
@@ -766,19 +601,6 @@ def _is_own_dict(kind: type) -> bool:
     return any(each.arguments == (each.path[:1],) for each in stores)
 
 
-def _reordered(own: Any, copy: Any) -> dict[Any, Any] | None:
-    """Return a dict's own values in the order of its copy, if nothing else differs. Other objects may hold them too."""
-    if type(own) is not dict or type(copy) is not dict or own.keys() != copy.keys() or list(own) == list(copy):
-        return None
-    return found if trial_copies.are_equal(found := {key: own[key] for key in copy}, copy) else None
-
-
-def _lost_by_pickle(value: Any) -> str | None:
-    with suppress(pickle.UnpicklingError):
-        return None if hasattr(type(value), "__array_finalize__") else trial_copies.first_loss(value, [value])
-    return None
-
-
 def _prime_cache(cached: Any, result: Any) -> None:
     """Make a `functools.cache` function without arguments return `result`, without running its code."""
     function = cached.__wrapped__
@@ -795,6 +617,6 @@ def _code_in(module: Any, signature: str) -> CodeType:
     start, _, line = signature.rpartition(" ")
     codes = bytecode.nested(module.__loader__.get_code(module.__name__))
     if not (named := [each for each in codes if f"function {module.__name__}.{each.co_qualname}" == start]):
-        raise _Unavailable("its code is not part of its module")
+        raise Unavailable("its code is not part of its module")
     # Autoreload gives an old function new code, whose lines may have moved since.
     return next((each for each in named if each.co_firstlineno == int(line)), named[0])

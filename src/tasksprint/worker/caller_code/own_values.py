@@ -32,6 +32,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import item_order
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.counterparts import Counterparts
 from tasksprint.worker.caller_code.import_state import ImportState
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records, fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
@@ -89,11 +90,13 @@ class OwnValues:
             elif route not in self._own_fields:
                 self._assigned_early.setdefault(module, []).append(route)
 
-    def is_own(self, holder: int, step: Step, own: Any, other: Any, *, has_moved: bool) -> bool:
-        """Return whether the worker keeps `own` in a field of an object that its import has made.
-
-        An item `has_moved` if the worker has it at another position, which is no evidence about this one.
-        """
+    def is_own(self, objects: Counterparts, holder: int, step: Step, own: Any, other: Any) -> bool:
+        """Return whether the worker keeps `own` in a field. It does so only in an object that its import has made."""
+        if holder < 0 or not objects.is_original(holder):
+            return False
+        # An item that the worker has at another position is no evidence about this one.
+        atoms = objects.originals.get(holder, {}).values() if type(step) is int and layout.is_atom(other) else ()
+        has_moved = any(layout.is_same_atom(other, each) for each in atoms)
         if not has_moved and self.code.paths.are_same(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent

@@ -1,0 +1,190 @@
+"""Gives a worker the script's version of each *leaf*, an object of a module that is compared through its pickle."""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from types import FunctionType
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.counterparts import Counterparts, Unavailable
+from tasksprint.worker.caller_code.factory_classes import StandIns
+from tasksprint.worker.caller_code.memo_dicts import is_memo
+from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.own_values import OwnValues
+from tasksprint.worker.caller_code.possible_changes import Difference
+from tasksprint.worker.pickling import given, layout, trial_copies, unpickling
+from tasksprint.worker.pickling.layout import MISSING
+from tasksprint.worker.pickling.shared_memory import is_in_file
+
+
+class Leaves:
+    def __init__(self, own: Counterparts, own_values: OwnValues, obtain: Callable[[int], Any]) -> None:
+        """`obtain` returns the object for a record, in the script's state."""
+        self._own, self._own_values, self._obtain = own, own_values, obtain
+        self._records, self._objects = own.records, own.objects
+
+    def update(self, number: int, old: Record | None) -> Any:
+        """Return a leaf in the script's state. `old` is the version of its record that has been applied."""
+        record, own, is_first = self._records[number], self._objects.get(number, MISSING), old is None
+        digest, data = record.content
+        keeps_own = partial(self._own_values.is_own, self._own, record.parent, record.step, own)
+        for (function,) in record.fields.values():  # These are the functions of a descriptor or a cache.
+            if function in self._objects:
+                self._obtain(function)
+        if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
+            return own  # The file is newer than the script's pickle of it.
+        is_same, is_stale = self._compare(own, digest) if is_first and own is not MISSING else (False, False)
+        if is_same and not is_stale:
+            if not record.is_whole and (lost := _lost_by_pickle(own)):
+                self._records.report(number, None, f"its pickle leaves out {lost}")
+            return own
+        try:
+            if data is None:
+                raise Unavailable("it is too large")
+            copy = self._load_beside(number, data) if is_first and own is not MISSING else self._load(data)
+        except Unavailable as error:
+            if own is MISSING:
+                raise
+            # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
+            is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
+            is_kept = is_made or self._is_unused_function(number) or is_memo(self._own_values.users, number, own)
+            if not (is_kept or (is_first and keeps_own(record))):
+                self._records.report(number, None, f"it cannot be sent, because {error}")
+            return own
+        if is_first and copy is own:
+            return own
+        if own is MISSING:
+            return self._own.bind(number, copy)
+        copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
+        is_spared = is_first and number in self._own.rebound.spared
+        if is_first and not is_spared and (reordered := _reordered(own, copy)):
+            trial_copies.overwrite(own, reordered)
+            return own
+        # A copy need not have the digest of its original, which the record has.
+        may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
+        may_be_equal &= not is_stale
+        if is_first and ((may_be_equal and trial_copies.are_equal(own, copy)) or keeps_own(copy) or keeps_own(record)):
+            return own
+        if lost := _lost_by_pickle(own):
+            # If its own copy equals the script's, the only difference is what every copy loses.
+            if is_first and record.is_whole and trial_copies.are_equal(self.copy_of(own), copy):
+                return own
+            self._records.report(number, None, f"its pickle leaves out {lost}")
+        if number not in self._own.rewinders:
+            self._own.remember(number)
+        if old and record.is_internal and trial_copies.digest(own, self._own.number_of) != old.content[0]:
+            self._keep_attributes(own, copy, old)
+        if not is_spared and trial_copies.overwrite(own, copy):
+            # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
+            unused = object()
+            is_in_use = layout.is_open(type(own)) and sys.getrefcount(copy) > sys.getrefcount(unused)
+            for *_, part in islice(layout.walk(own), layout.SEARCHED_OBJECTS if is_in_use else 0):
+                layout.replace_in(part, {id(copy): own})
+            return own
+        if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
+            self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
+        return self._own.bind(number, copy)
+
+    def _compare(self, own: Any, digest: bytes) -> tuple[bool, bool]:
+        """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it.
+
+        This also gives the leaf's parts the script's state, because that can make an equal leaf a different one.
+        """
+        parts: list[int | None] = []
+
+        def number_of(value: Any) -> int | None:
+            parts.append(self._own.number_of(value))
+            return parts[-1]
+
+        is_same, has_keys = trial_copies.digest(own, number_of) == digest, type(own) in (set, frozenset, dict, Counter)
+        for part in filter(None, parts) if has_keys or not is_same else ():
+            with suppress(Unavailable):
+                self._obtain(part)
+        return is_same, has_keys and any(parts) and not all(map(own.__contains__, own))
+
+    def _keep_attributes(self, own: Any, copy: Any, old: Record) -> None:
+        """Give a new copy of a leaf the worker's value of each attribute that the script has not changed."""
+        is_inline = old.kind == graph.LEAF and type(old.content[1]) is tuple  # An earlier upload may be gone.
+        if is_inline and layout.is_open(type(own)) and type(own) is type(copy):
+            digest = partial(trial_copies.digest, number_of=self._own.number_of)
+            before, new = layout.fields_of(self._load(old.content[1])), layout.fields_of(copy)
+            for step, each in layout.fields_of(own).items():
+                if isinstance(step, str) and digest(before.get(step)) == digest(new.get(step)):
+                    layout.set_field(copy, step, each)
+
+    def _load_beside(self, number: int, data: Any) -> Any:
+        """Load a leaf that the worker has too. Return the worker's if a copy would only duplicate its classes."""
+        stand_ins, copy = StandIns(own := self._objects[number], self._own.number_of), MISSING
+        try:
+            copy = self._load(data, stand_ins.replacements())
+        except Unavailable:
+            if not stand_ins.are_used:
+                raise
+        if not stand_ins.are_used:
+            return copy
+        if copy is MISSING or not trial_copies.are_equal(own, copy):
+            return self._load(data)
+        for kind, name, *values in (differences := list(stand_ins.differences())):
+            field = Difference(number, self._own_values.users.route_of(number), name, *values)
+            if kind is own and self._own_values.changes.is_written(field):
+                self._records.report(number, name, "each worker keeps its own version of a class that a function makes")
+        # The script may have overridden an entry of a registry, which the hook of the copy then repeats.
+        return self._load(data) if differences else own
+
+    def copy_of(self, own: Any) -> Any:
+        with suppress(Exception):
+            return self._load(trial_copies.dumps(own, self._own.number_of)[1])
+        return MISSING
+
+    def _load(self, data: Any, replacements: Mapping[int, Any] = {}) -> Any:
+        try:
+            pickled, buffers = given.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
+            unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
+            unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
+            unpickler.replacements = replacements
+            return unpickler.load()
+        except Unavailable:
+            raise
+        except Exception as error:
+            raise Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from None
+
+    def share_items(self, numbers: set[int]) -> None:
+        """Make the containers that have got copies of the script's items share those, as they do in the script.
+
+        An unchanged container keeps this worker's items, because objects outside its group may hold them too.
+        """
+        for whole, group in self._records.hints.joined.items():
+            present = (it for it in group if it in numbers and it in self._objects and it not in self._records.changes)
+            copied = {it for it in present if it in self._own.rewinders or not self._own.is_original(it)}
+            with suppress(Unavailable):
+                for number, copy in zip(group, self._obtain(whole), strict=True) if len(copied) > 1 else ():
+                    if number in copied:
+                        trial_copies.overwrite(self._objects[number], copy)
+
+    def _is_unused_function(self, number: int) -> bool:
+        """Return whether an object is a module's function that none of the user's code names, such as a test."""
+        if type(self._objects[number]) is not FunctionType:
+            return False
+        users = self._own_values.users
+        return len(route := users.route_of(number)) == 2 and not users.may_have_run(route)
+
+
+def _reordered(own: Any, copy: Any) -> dict[Any, Any] | None:
+    """Return a dict's own values in the order of its copy, if nothing else differs. Other objects may hold them too."""
+    if type(own) is not dict or type(copy) is not dict or own.keys() != copy.keys() or list(own) == list(copy):
+        return None
+    return found if trial_copies.are_equal(found := {key: own[key] for key in copy}, copy) else None
+
+
+def _lost_by_pickle(value: Any) -> str | None:
+    with suppress(pickle.UnpicklingError):
+        return None if hasattr(type(value), "__array_finalize__") else trial_copies.first_loss(value, [value])
+    return None
