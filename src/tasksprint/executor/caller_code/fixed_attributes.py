@@ -23,8 +23,10 @@ _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars",
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
 
-def is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
+def is_left_alone(holder: Any, name: layout.Step, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
+    if not isinstance(name, str):  # A record would take it for a position or a key.
+        return True
     kind, made_by = type(value), layout.library_name(type(value)).partition(".")[2]
     is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
     home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)
@@ -40,9 +42,9 @@ def is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -
     with suppress(ValueError):  # A file may have been detached.
         if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:
             return True  # A `with` statement has left it behind.
-    if is_module:
-        is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {home[0]}.{name}"
-        return is_submodule or not name.isidentifier()
+    if is_module:  # pytest's rewriting of `assert` adds imports under names such as "@py_builtins".
+        is_import = issubclass(kind, ModuleType)
+        return is_import and (layout.signature(value) == f"module {home[0]}.{name}" or not name.isidentifier())
     is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
     if not (is_reserved or kind in layout.DESCRIPTORS):
         return False

@@ -320,7 +320,7 @@ class ModuleObjects:
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
             is_initialized = is_class and self._initialized and _place_in(value, step) in self._initialized
             is_kept = is_pool or (is_initialized and graph.is_own_method(value, str(step), each))
-            if is_kept or (is_namespace and is_left_alone(value, str(step), each, self.script)):
+            if is_kept or (is_namespace and is_left_alone(value, step, each, self.script)):
                 items[step] = graph.KEEP
             elif layout.is_atom(each):
                 items[step] = each
