@@ -5,6 +5,8 @@ from itertools import product
 import pytest
 from tests.cluster.running import script
 
+from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
+
 VALUES = {
     "dict": "{'rate': n}",
     "nested": "types.SimpleNamespace(rows=[([n],)])",
@@ -81,3 +83,29 @@ def test_a_key_that_takes_the_place_of_another_is_found(tmp_path):
     change = "lab.KEYS[:] = lab.Key(3), lab.Key(4)\nlab.choose(0)"
     holder = start, "Key(3) in ACTIVE, Key(4) in ACTIVE"
     compare(tmp_path, [(f"{kind}(KEYS)", holder, change) for kind in ("set", "frozenset", "dict.fromkeys")])
+
+
+DICTS = ["dict", "collections.OrderedDict", "functools.partial(collections.defaultdict, int)", "Table"]
+
+
+def test_a_key_whose_hash_has_changed_is_found(tmp_path):
+    start = """
+class Table(dict): pass
+@dataclasses.dataclass(unsafe_hash=True)
+class Key: n: int
+KEY = Key(1)
+ACTIVE = make(0)"""
+    values = [f"{kind}(dict.fromkeys([*range({size}), KEY]))" for kind in DICTS for size in (1, CONTAINER_ITEMS)]
+    change = "del lab.ACTIVE[lab.KEY]\nlab.KEY.n = 2\nlab.ACTIVE[lab.KEY] = 1"
+    compare(tmp_path, list(product(values, [(start, "Key(2) in ACTIVE")], [change])))
+
+
+def test_a_long_dict_in_another_order_keeps_its_values(tmp_path):
+    start = "class Table(dict): pass\nclass Row: pass\nALL = make(1)\nSOME, ACTIVE = {ALL['5']}, 0"
+    values = [f"{kind}((key, Row()) for key in set(map(str, range({CONTAINER_ITEMS + 1}))))" for kind in DICTS]
+    compare(tmp_path, list(product(values, [(start, "ALL['5'] in SOME, [*ALL][:9]")], [""])))
+
+
+def test_a_global_arrives_although_its_name_is_not_an_identifier(tmp_path):
+    holder = "ACTIVE = globals()['batch-size'] = 1", "[*map(globals().get, ['batch-size', '2d'])]"
+    compare(tmp_path, [("0", holder, "vars(lab).update({'batch-size': 2, '2d': [3]})")])

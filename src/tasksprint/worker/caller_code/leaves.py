@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -65,7 +64,7 @@ class Leaves:
             return self._own.bind(number, copy)
         copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
         is_spared = is_first and number in self._own.rebound.spared
-        if is_first and not is_spared and (reordered := _reordered(own, copy)):
+        if is_first and not (is_spared or is_stale) and (reordered := _reordered(own, copy)) is not None:
             trial_copies.overwrite(own, reordered)
             return own
         # A copy need not have the digest of its original, which the record has.
@@ -104,11 +103,12 @@ class Leaves:
             parts.append(self._own.number_of(value))
             return parts[-1]
 
-        is_same, has_keys = trial_copies.digest(own, number_of) == digest, type(own) in (set, frozenset, dict, Counter)
-        for part in filter(None, parts) if has_keys or not is_same else ():
+        is_same = trial_copies.digest(own, number_of) == digest
+        keys = dict.keys(own) if issubclass(type(own), dict) else own if type(own) in (set, frozenset) else ()
+        for part in filter(None, parts) if keys or not is_same else ():
             with suppress(Unavailable):
                 self._obtain(part)
-        return is_same, has_keys and any(parts) and not all(map(own.__contains__, own))
+        return is_same, any(parts) and not all(each in keys for each in keys)
 
     def _keep_attributes(self, own: Any, copy: Any, old: Record) -> None:
         """Give a new copy of a leaf the worker's value of each attribute that the script has not changed."""
@@ -179,9 +179,12 @@ class Leaves:
 
 def _reordered(own: Any, copy: Any) -> dict[Any, Any] | None:
     """Return a dict's own values in the order of its copy, if nothing else differs. Other objects may hold them too."""
-    if type(own) is not dict or type(copy) is not dict or own.keys() != copy.keys() or list(own) == list(copy):
+    if not (type(own) is type(copy) and issubclass(type(own), dict) and layout.is_open(type(own))):
         return None
-    return found if trial_copies.are_equal(found := {key: own[key] for key in copy}, copy) else None
+    if dict.keys(own) != dict.keys(copy) or [*dict.keys(own)] == [*dict.keys(copy)]:
+        return None
+    dict.update(found := layout.shallow_copy(copy), dict.items(own))
+    return found if trial_copies.are_equal(found, copy) else None
 
 
 def _lost_by_pickle(value: Any) -> str | None:

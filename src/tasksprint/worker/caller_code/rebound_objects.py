@@ -33,13 +33,10 @@ class ReboundObjects:
         record = self._records[number]
         if number in self._records.hints.rebound and number not in self.spared and self._is_other(number, fields):
             self._compare(number, fields[record.step])
-        if (placement := self._records.hints.arrays.get(number)) and layout.is_array(fields[record.step]):
-            return self._arrays.stand_in(fields[record.step], placement, is_replaced=number in self._different)
-        if number not in self._different or not _is_plain(record, fields[record.step]):
-            return fields[record.step]
-        copy = layout.new_empty(type(fields[record.step]))
-        layout.set_fields(copy, layout.fields_of(fields[record.step]))
-        return copy
+        own = fields[record.step]
+        if number in self._records.hints.arrays and layout.is_array(own):
+            return self._arrays.stand_in(own, self._records.hints.arrays[number], is_replaced=number in self._different)
+        return layout.shallow_copy(own) if number in self._different and _is_plain(record, own) else own
 
     def _is_other(self, number: int, fields: dict[Step, Any]) -> bool:
         step = self._records[number].step

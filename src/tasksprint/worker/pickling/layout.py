@@ -225,7 +225,10 @@ def fields_of(value: Any) -> dict[Step, Any]:
         with suppress(AttributeError, ValueError):
             found[name] = slot.__get__(value)
     if issubclass(kind, dict):
-        items = list(chain.from_iterable(_dict_base(kind).items(value)))
+        try:
+            items = list(chain.from_iterable(_dict_base(kind).items(value)))
+        except KeyError:  # An OrderedDict looks its keys up, which fails if the hash of one has changed.
+            items = list(chain.from_iterable(dict.items(value)))
         has_atoms = all(map(is_atom, items[::2]))
         found.update(zip(zip(items[::2]), items[1::2], strict=True) if has_atoms else enumerate(items))
     elif issubclass(kind, list | tuple):
@@ -370,6 +373,12 @@ def new_empty(kind: type) -> Any:
     """Create an instance of an open class without running any of its code."""
     base: Any = next(each for each in kind.__mro__ if each in _BASES)
     return base.__new__(kind)
+
+
+def shallow_copy(value: Any) -> Any:
+    """Copy an instance of an open class without running any of its code."""
+    set_fields(copy := new_empty(type(value)), fields_of(value))
+    return copy
 
 
 def step_text(step: Step) -> str:
