@@ -41,6 +41,7 @@ CASES = {
     "a new value": (NUMBERS, "TABLE[key] = 7", LOOKUP),
     "a new kind of key": (NUMBERS, "TABLE[int] = 7", LOOKUP),
     "unpicklable values": (FORMATS, "pass", SIZES),
+    "a list of those": (f"{FORMATS}; ALL = [*TABLE.values()]", "pass", "ALL == [*TABLE.values()]"),
     "unpicklable parts": ("list(map(Shard, set(KEYS)))", "pass", SHARDS),
     "swapped attributes": ("list(map(Shard, KEYS[:2]))", "TABLE[0].key, TABLE[1].key = KEYS[1], KEYS[0]", SHARDS),
     "swapped through a method": ("list(map(Shard, KEYS[:2]))", SWAP, SHARDS),

@@ -28,6 +28,7 @@ class Counterparts:
         self.rewinders: dict[int, dict[Step, Any] | Callable[[], object] | None] = {}
         self.unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         self.built: set[int] = set()  # The instances and functions that this process's imports have not made.
+        self.moved: set[int] = set()  # The containers that have been put into the script's order, and their parts.
         self.rebound = ReboundObjects(records)
         self._numbers: dict[int, int] = {}  # The inverse of `objects`, by `id`.
 
@@ -61,6 +62,14 @@ class Counterparts:
                 return False
             number = record.parent
         return record.kind == graph.ROOT or (record.parent in self.objects and number not in self.built)
+
+    def are_reordered(self, number: int, value: Any) -> bool:
+        """Return whether a record's object and a value are items of a dict that has another order in the script."""
+        holder, other = self.records[number].parent, self.number_of(value)
+        if other is None or self.records[other].parent != holder or not isinstance(self.objects.get(holder), dict):
+            return False
+        own = self.originals.get(holder) or layout.fields_of(self.objects[holder])
+        return number in self.objects and (holder in self.moved or list(own) != list(self.records[holder].fields))
 
     def has_changes(self) -> bool:
         """Return whether any object is no longer as the imports have left it."""

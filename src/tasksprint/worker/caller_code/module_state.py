@@ -214,7 +214,7 @@ class ModuleState:
             self._unfilled(root)
         except Unavailable:
             return
-        fields, moved = dict[int, dict[Step, Any]](), set[int]()
+        fields, moved = dict[int, dict[Step, Any]](), self._own.moved
         for number in (numbers := self._unlocated.pop(root, [])):
             record = self._records.snapshot.records[number]
             if record.parent in self._objects and number not in self._objects:
@@ -225,7 +225,7 @@ class ModuleState:
                     self._own.bind(number, self._own.rebound.stand_in(number, fields[record.parent]))
                     if self._own_values.arrange(number, self._objects[number]) or record.parent in moved:
                         moved.add(number)
-        self._locate_files([root, *numbers], moved)
+        self._locate_files([root, *numbers])
         self._obtain(root)
         self._leaves.share_items({*numbers})
         self._compared.add(root)
@@ -234,12 +234,11 @@ class ModuleState:
         is_free = own is not MISSING and self._own.number_of(own) is None
         return is_free and record.signature in (layout.signature(own), graph.ANY)
 
-    def _locate_files(self, numbers: list[int], moved: set[int]) -> None:
+    def _locate_files(self, numbers: list[int]) -> None:
         """Find the open files and databases that the script has moved, among the fields of these records' objects."""
         files = (it for it in numbers if it in self._records.hints.files and it not in self._applied)
-        lost = [
-            it for it in files if it in moved or it not in self._objects or self._files.differs(it, self._objects[it])
-        ]
+        moved, objects = self._own.moved, self._objects
+        lost = [it for it in files if it in moved or it not in objects or self._files.differs(it, objects[it])]
         holders = (it for it in numbers if lost and it in self._objects and self._records[it].kind != graph.LEAF)
         parts = (it for number in holders for it in layout.fields_of(self._objects[number]).values())
         free = [it for it in parts if self._own.number_of(it) in (None, *lost)]
@@ -526,7 +525,7 @@ class ModuleState:
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
             is_unchanged = record.kind == graph.OPAQUE and record.is_whole and (is_first or number not in self._objects)
-            is_unchanged &= not self._files.differs(number, own)
+            is_unchanged &= not (self._files.differs(number, own) or self._own.are_reordered(number, own))
             if is_unchanged and own is not MISSING and layout.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, record, is_first=is_first):
