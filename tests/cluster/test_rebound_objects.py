@@ -108,4 +108,4 @@ def test_a_long_dict_in_another_order_keeps_its_values(tmp_path):
 
 def test_a_global_arrives_although_its_name_is_not_an_identifier(tmp_path):
     holder = "ACTIVE = globals()['batch-size'] = 1", "[*map(globals().get, ['batch-size', '2d'])]"
-    compare(tmp_path, [("0", holder, "vars(lab).update({'batch-size': 2, '2d': [3]})")])
+    compare(tmp_path, [("0", holder, "vars(lab).update({'batch-size': 2, '2d': [3], 404: 0})")])

@@ -23,10 +23,8 @@ _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars",
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
 
-def is_left_alone(holder: Any, name: layout.Step, value: Any, script_code: ScriptCode) -> bool:
+def is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
-    if not isinstance(name, str):  # A record would take it for a position or a key.
-        return True
     kind, made_by = type(value), layout.library_name(type(value)).partition(".")[2]
     is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
     home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)

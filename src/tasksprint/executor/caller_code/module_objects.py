@@ -301,6 +301,8 @@ class ModuleObjects:
             found = {step: each for step, each in found.items() if step not in cached}
         elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
+        elif node.kind == graph.ROOT:  # A worker would take any other name for a position or a key.
+            found = {step: each for step, each in found.items() if isinstance(step, str)}
         elif node.kind == graph.FUNCTION and is_plain_def(value):
             usual = {"__defaults__": None, "__kwdefaults__": None, "__name__": value.__code__.co_name}
             implied = ["__qualname__", "__module__", *(name for name in usual if found[name] == usual[name])]
@@ -320,7 +322,7 @@ class ModuleObjects:
             is_pool = type(step) is not int and _is_own_pool(type(each))  # No call uses the pool that runs it.
             is_initialized = is_class and self._initialized and _place_in(value, step) in self._initialized
             is_kept = is_pool or (is_initialized and graph.is_own_method(value, str(step), each))
-            if is_kept or (is_namespace and is_left_alone(value, step, each, self.script)):
+            if is_kept or (is_namespace and is_left_alone(value, str(step), each, self.script)):
                 items[step] = graph.KEEP
             elif layout.is_atom(each):
                 items[step] = each
@@ -402,7 +404,9 @@ class ModuleObjects:
 
     def _may_be_changed(self, node: NumberedObject) -> bool:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""
-        fields: list[tuple[int, Any]] = [(id(node.value), None)]
+        # A worker sees what the script has written into a file that both map.
+        is_mapped = layout.library_name(type(node.value)) == "numpy.memmap" and node.value.mode == "r+"
+        fields: list[tuple[int, Any]] = [(id(node.value), it) for it in (("shape", "dtype") if is_mapped else [None])]
         while parent := self.nodes.get(node.parent):
             fields += (id(parent.value), node.step), (id(parent.value), id(node.value))
             if type(node.step) is int:  # A worker finds such an item by its position.
