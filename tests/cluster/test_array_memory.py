@@ -1,18 +1,21 @@
-"""A module's arrays have the script's values in a call, whichever of them share memory there or in the script."""
+"""A module's arrays have the script's values in a call, and share memory as they do in the script."""
 
 import random
 
 import pytest
 from tests.cluster.running import script
 
+from tasksprint.executor.caller_code.module_snapshots import LEAF_BYTES
+
 PLACES = ["A", "B", "C", "TABLE['k']", "ROWS[0]", "ROWS[1]", "box.x"]
 FORMS = ["{}", "{}[:]", "{}[:2]", "{}[-2:]", "{}[::-1]", "{}[::2]", "{}[:, :2]", "{}.T", "{}.copy()", "{} + 100"]
 SCRIPT = """
-import tasksprint
+import numpy, tasksprint
 {early}
 def look(): return [[each.tolist() for each in arrays] for arrays in [{arrays}]]
+def shared(): return [[numpy.shares_memory(a, b) for a in arrays for b in arrays] for arrays in [{arrays}]], look()
 ex = tasksprint.Executor(1)
-print([ex.submit(look).result(), look()])
+print([ex.submit(shared).result(), shared()])
 {late}
 print([ex.submit(look).result(), look()])
 ex.shutdown()
@@ -57,3 +60,29 @@ def test_generated_changes_to_overlapping_arrays_arrive(tmp_path, seed):
 def test_a_view_in_the_script_follows_an_array_that_has_got_another_order(tmp_path):
     (tmp_path / "lab.py").write_text("import numpy\nA = numpy.array([[1, 2], [3, 4]])")
     check(tmp_path, early="import lab\nlab.A = lab.A.copy('F')\nrow = lab.A[0]", late="", arrays="[lab.A, row]")
+
+
+MODULES = {
+    "cached in a file": (
+        "if os.path.exists('a.npy'): A = numpy.load('a.npy')\nelse: numpy.save('a.npy', A := numpy.eye(4)[:, 1:])\n"
+        "B = A[:2]",
+        "",
+    ),
+    "random": ("A = numpy.random.rand(200, 2)\nB = A[A.sum(1).argmin()]", ""),
+    "made later": ("A = B = None", f"lab.A = numpy.arange({LEAF_BYTES // 4})\nlab.B = lab.A[1:]"),
+    "too large to send": (
+        f"A = numpy.arange({LEAF_BYTES // 4})\ndef cut(at):\n global B\n B = A[at:]\ncut(1)",
+        "lab.cut(2)",
+    ),
+    "mapped": (
+        "if not os.path.exists('a'): numpy.arange(4).tofile('a')\nA = numpy.memmap('a', mode='r+')\nB = A[1:]",
+        "lab.A[1] = 7",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", MODULES)
+def test_a_view_stays_a_part_of_its_array(tmp_path, case):
+    start, early = MODULES[case]
+    (tmp_path / "lab.py").write_text(f"import numpy, os\n{start}\ndef all(): return A[:200], B[:200]")
+    check(tmp_path, early=f"import lab\n{early}", late="", arrays="lab.all()")

@@ -1,27 +1,43 @@
-"""Keeps the script's values for one array out of the other arrays that share its memory in a worker.
+"""Makes the arrays of a worker's modules share memory as the script's do.
 
-A worker writes those values into the array that it finds in the same place. After `data.TEST = data.ALL[10:20]`, that
-array is a view of other rows of `ALL`. So the script says where each array lies in its *root*, the memory's owner.
+A worker writes the script's values into the array that it finds in the same place. After `data.TEST = data.ALL[10:20]`,
+that array is a view of other rows of `ALL`. So the script says where each array lies in its *root*, the owner of its
+memory. An array that lies elsewhere in the worker is never written to, and gets a successor in the right memory.
 """
 
 from __future__ import annotations
 
+import sys
+from collections import defaultdict
 from collections.abc import Mapping
-from typing import Any
+from contextlib import suppress
+from typing import Any, NamedTuple
 
-from tasksprint.worker.actors.array_views import address, reduce_view, root_of
+from tasksprint.worker.actors.array_views import address, overlap, root_of, view_of
 from tasksprint.worker.pickling import layout, shared_memory
 
-# A number that stands for the root, whether the array is a view, its order ("C" or "F"), its shape and its `_position`.
-Placement = tuple[int, bool, str, tuple[int, ...], tuple[int, ...]]
+
+class Placement(NamedTuple):
+    """Where an array lies in the script. It is sent as a plain tuple."""
+
+    root: int  # The number of the first array with the same root.
+    is_view: bool
+    is_linked: bool  # Whether some arrays with that root overlap.
+    order: str  # "C" or "F".
+    position: tuple[Any, ...]
 
 
-def placements(objects: Mapping[int, Any]) -> dict[int, Placement]:
+def placements(objects: Mapping[int, Any]) -> dict[int, tuple[Any, ...]]:
     """Describe the arrays among the script's numbered objects."""
-    found, roots = {}, dict[int, int]()
-    for number, each in (it for it in objects.items() if layout.is_array(it[1])):
-        root, order = roots.setdefault(id(root_of(each)), number), "F" if each.flags.fnc else "C"
-        found[number] = root, each.base is not None, order, each.shape, _position(each)
+    found, groups = {}, defaultdict[int, dict[int, Any]](dict)
+    for number, each in objects.items():
+        if is_private_array(each):
+            groups[id(root_of(each))][number] = each
+    for group in groups.values():
+        root = root_of(group[first := next(iter(group))])
+        is_linked = root.flags.forc and not root.dtype.hasobject and overlap([*group.values()])
+        for number, each in group.items():
+            found[number] = first, each.base is not None, is_linked, "F" if each.flags.fnc else "C", _position(each)
     return found
 
 
@@ -29,33 +45,53 @@ def root_or_self(value: Any) -> Any:
     return root_of(value) if layout.is_array(value) else value
 
 
-def _position(array: Any) -> tuple[int, ...]:
+def is_private_array(value: Any) -> bool:
+    return layout.is_array(value) and not shared_memory.is_mapped(value)
+
+
+def _position(array: Any) -> tuple[Any, ...]:
     root = root_of(array)
-    return root.nbytes, address(array) - address(root), *array.strides
+    return array.shape, root.nbytes, address(array) - address(root), array.strides, array.dtype.str
 
 
 class ArrayMemory:
     def __init__(self) -> None:
-        # For the `id` of each root here, the memory that stands for each root of the script. The first is its own.
-        self._roots: dict[int, dict[int | None, Any]] = {}
+        self._roots: dict[int, Any] = {}  # The memory that stands for each root of the script.
+        self._claimed: dict[int, Any] = {}  # The roots that stand for something, by `id`.
 
-    def stand_in(self, own: Any, placement: Placement, *, is_replaced: bool) -> Any:
-        """Return the array that gets the script's values. That is a copy if the memory of `own` is another array's."""
-        (number, _, order, shape, position), root = placement, root_of(own)
-        # The copy of a broadcast array or a sliding window may be huge.
-        may_repeat_items = own.nbytes > root.nbytes or not (root.flags.forc or root.base is None)
-        if own.shape != shape or may_repeat_items or shared_memory.is_mapped(own):
-            return own
-        has_moved = _position(own) != position
-        is_like_copy = own.nbytes == root.nbytes and own.flags[order] and id(root) not in self._roots
-        if is_replaced or (has_moved and not is_like_copy):
-            return own.copy(order)
-        versions = self._roots.setdefault(id(root), {None if has_moved else number: root})
-        if has_moved or versions.get(number) is root:
-            return own
-        if not own.size or root.dtype.hasobject or not (root.flags.forc and layout.is_array(root)):
-            return own.copy(order)
-        if number not in versions:
-            versions[number] = root.copy(order="K")
-        view_of, (_, *arguments) = reduce_view(own, root)
-        return view_of(versions[number], *arguments)
+    def claim(self, own: Any, placement: Placement) -> bool:
+        """Return whether the script's values may be written into an array. If so, reserve its memory for their root."""
+        root, is_in_place = root_of(own), _position(own) == placement.position
+        if id(root) in self._claimed:
+            return is_in_place and self._roots.get(placement.root) is root
+        # The script may have sliced what the worker has loaded from a file.
+        is_like_copy = own.shape == placement.position[0] and own.nbytes == root.nbytes and own.flags[placement.order]
+        if is_in_place and placement.root not in self._roots:
+            self._roots[placement.root] = root
+        elif placement.is_linked or not is_like_copy:
+            return False
+        self._claimed[id(root)] = root
+        return True
+
+    def view(self, placement: Placement, dtype: Any) -> Any:
+        """Return an array in the memory for the script's root, or None if there is none that can be written."""
+        shape, _, offset, strides, _ = placement.position
+        with suppress(KeyError, TypeError, ValueError):
+            if (root := self._roots[placement.root]).flags.forc and not dtype.hasobject:
+                return view_of(root, shape, dtype, offset, strides, writable=True)
+        return None
+
+    def place(self, values: Any, placement: Placement, *, is_copy: bool) -> Any:
+        """Return an array with these values of the script. Unless they are a new copy, it has other memory."""
+        is_ready = is_copy and (not placement.is_linked or self.claim(values, placement))
+        if is_ready or values.shape != placement.position[0]:
+            return values
+        if placement.is_linked and placement.root not in self._roots:
+            root = sys.modules["numpy"].zeros(placement.position[1], "u1")  # The unused pages take no memory.
+            self._roots[placement.root] = self._claimed[id(root)] = root
+        if not placement.is_linked or (made := self.view(placement, values.dtype)) is None:
+            made = values.copy(placement.order)
+        else:
+            made[...] = values
+        made.flags.writeable = values.flags.writeable
+        return made

@@ -44,9 +44,11 @@ class Leaves:
         if is_same and not is_stale:
             if not record.is_whole and (lost := _lost_by_pickle(own)):
                 self._records.report(number, None, f"its pickle leaves out {lost}")
-            return own
+            return self._placed(number, own)
         try:
             if data is None:
+                if (view := self._view_with(number, digest)) is not None:
+                    return self._placed(number, view)
                 raise Unavailable("it is too large")
             copy = self._load_beside(number, data) if is_first and own is not MISSING else self._load(data)
         except Unavailable as error:
@@ -61,16 +63,18 @@ class Leaves:
         if is_first and copy is own:
             return own
         if own is MISSING:
-            return self._own.bind(number, copy)
+            return self._placed(number, copy)
         copy = self._own_values.code.paths.moved_copy(copy, own, self._own.number_of)
-        is_spared = is_first and number in self._own.rebound.spared
+        is_spared = number in (self._own.rebound.spared if is_first else self._own.rebound.misplaced)
         if is_first and not (is_spared or is_stale) and (reordered := _reordered(own, copy)) is not None:
             trial_copies.overwrite(own, reordered)
             return own
         # A copy need not have the digest of its original, which the record has.
         may_be_equal = all(layout.follow(own, [step]) is layout.follow(copy, [step]) for step in record.fields)
         may_be_equal &= not is_stale
-        if is_first and ((may_be_equal and trial_copies.are_equal(own, copy)) or keeps_own(copy) or keeps_own(record)):
+        if is_first and may_be_equal and trial_copies.are_equal(own, copy):
+            return self._placed(number, own)
+        if is_first and (keeps_own(copy) or keeps_own(record)):
             return own
         if lost := _lost_by_pickle(own):
             # If its own copy equals the script's, the only difference is what every copy loses.
@@ -90,7 +94,25 @@ class Leaves:
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
-        return self._own.bind(number, copy)
+        return self._placed(number, copy)
+
+    def _placed(self, number: int, value: Any) -> Any:
+        """Let a value in the script's state stand for its record. An array may have to move to other memory first."""
+        is_copy, rebound = value is not self._objects.get(number, MISSING), self._own.rebound
+        if not (is_copy or number in rebound.misplaced):
+            return value
+        rebound.misplaced.discard(number)
+        if placement := self._records.placement(number):
+            value = rebound.arrays.place(value, placement, is_copy=is_copy)
+        return self._own.bind(number, value)
+
+    def _view_with(self, number: int, digest: bytes) -> Any:
+        """Return a view that has the values of an array which is too large to send, or None."""
+        placement = self._records.placement(number)
+        if placement is None or not layout.is_array(like := self._objects.get(placement.root, MISSING)):
+            return None
+        view = self._own.rebound.arrays.view(placement, like.dtype)
+        return view if trial_copies.digest(view) == digest else None
 
     def _compare(self, own: Any, digest: bytes) -> tuple[bool, bool]:
         """Return whether a leaf has this digest, and whether the script's state has changed the hash of a key in it.
@@ -105,6 +127,7 @@ class Leaves:
 
         is_same = trial_copies.digest(own, number_of) == digest
         keys = dict.keys(own) if issubclass(type(own), dict) else own if type(own) in (set, frozenset) else ()
+        is_same &= self._own.rebound.spared.isdisjoint(parts)  # Such a part may be replaced.
         for part in filter(None, parts) if keys or not is_same else ():
             with suppress(Unavailable):
                 self._obtain(part)

@@ -167,7 +167,7 @@ class Hints(NamedTuple):
     # The objects that it may have put in place of others. Each has no other holder, or is in this cache with this key.
     rebound: Mapping[int, tuple[Route, Any] | None] = {}
     unshared: Collection[int] = ()  # Their parts that have no other holder.
-    arrays: Mapping[int, Placement] = {}
+    arrays: Mapping[int, tuple[Any, ...]] = {}  # The fields of each array's `Placement`.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
@@ -218,6 +218,9 @@ class Records:
         """Return the record to which a field refers, or None if it holds anything else."""
         item = self[number].fields.get(step)
         return item[0] if type(item) is list and item != KEEP else None
+
+    def placement(self, number: int) -> Placement | None:
+        return Placement(*self.hints.arrays[number]) if number in self.hints.arrays else None
 
     def holders_of(self, number: int) -> list[tuple[int, Step]]:
         """Return the records and the fields that refer to a record."""

@@ -17,25 +17,27 @@ from itertools import chain, pairwise
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.array_memory import ArrayMemory, root_or_self
+from tasksprint.worker.caller_code.array_memory import ArrayMemory, is_private_array, root_or_self
 from tasksprint.worker.pickling import by_value, layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 
 class ReboundObjects:
     def __init__(self, records: graph.Records) -> None:
-        self._records, self._arrays = records, ArrayMemory()
+        self._records, self.arrays = records, ArrayMemory()
         self.spared: set[int] = set()  # The records whose state must not go into the object that was found.
         self._different: set[int] = set()  # Those of them whose objects differ, or have a part that does.
+        self.misplaced: set[int] = set()  # Those that are arrays in the wrong memory, whether or not they differ.
 
     def stand_in(self, number: int, fields: dict[Step, Any]) -> Any:
         """Return the object that gets a record's state. `fields` are those of its holder."""
         record = self._records[number]
         if number in self._records.hints.rebound and number not in self.spared and self._is_other(number, fields):
             self._compare(number, fields[record.step])
-        own = fields[record.step]
-        if number in self._records.hints.arrays and layout.is_array(own):
-            return self._arrays.stand_in(own, self._records.hints.arrays[number], is_replaced=number in self._different)
+        own, placement = fields[record.step], self._records.placement(number)
+        if placement and is_private_array(own) and (number in self._different or not self.arrays.claim(own, placement)):
+            self.spared.add(number)
+            self.misplaced.add(number)
         return layout.shallow_copy(own) if number in self._different and _is_plain(record, own) else own
 
     def _is_other(self, number: int, fields: dict[Step, Any]) -> bool:
@@ -45,8 +47,8 @@ class ReboundObjects:
         if entry := self._records.hints.rebound[number]:
             keys = cached_keys(layout.value_at(entry[0]))[id(root_or_self(fields[step]))]
             return bool(keys) and entry[1] not in keys
-        is_view = number in self._records.hints.arrays and getattr(fields[step], "base", None) is not None
-        return is_shared(fields, step) or (is_view and not self._records.hints.arrays[number][1])
+        owns_memory = (placement := self._records.placement(number)) is not None and not placement.is_view
+        return is_shared(fields, step) or (owns_memory and getattr(fields[step], "base", None) is not None)
 
     def _compare(self, start: int, value: Any) -> None:
         """Spare an object and the parts that only it holds in the script, and find those of them that differ."""
