@@ -139,7 +139,9 @@ class ModuleObjects:
         Return each group under the number of a new leaf, which has the contents of all its containers.
         """
         groups, holders = dict[int, list[int]](), dict[tuple[int, int], int]()
-        for number in (it for it in leaves if type(self.nodes[it].value) in _CONTAINERS):
+        containers = [it for it in leaves if type(self.nodes[it].value) in _CONTAINERS]
+        counts = Counter(self.nodes[it].root for it in containers)
+        for number in (it for it in containers if counts[self.nodes[it].root] > 1):
             node, groups[number] = self.nodes[number], [number]
             items = (it for it in layout.objects_in(node.value) if id(it) not in self.numbers)
             copied = (it for it in items if layout.has_identity(type(it)) and not issubclass(type(it), NAMED))

@@ -236,7 +236,8 @@ class _Walk:
 
     def run(self, original: Any, copy: Any) -> None:
         self._add(original, copy, None)
-        while self._queue and len(self.lost) < PATHS_MAX:
+        wanted = 1 if self._is_exact else PATHS_MAX  # An exact comparison asks only whether there is a difference.
+        while self._queue and len(self.lost) < wanted:
             old, new, self._path, self._computed = self._queue.popleft()
             try:
                 self._compare(old, new)
