@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from operator import is_
+from operator import getitem, is_
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -26,6 +26,7 @@ from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory
 from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
     follow,
+    global_at,
     has_identity,
     has_own_pickling,
     is_array,
@@ -51,6 +52,7 @@ class Subject:
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
     has_resource: bool = False  # Whether one of those can be closed, as a connection can.
     has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
+    has_old_lender: bool = False  # Whether it has a part of a global that was pickled for an earlier call.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
@@ -152,6 +154,23 @@ def root_of_view(value: Any) -> Any:
 
 def _is_covered(root: Any, view: Any) -> bool:
     return root is not None and view.flags.forc and view.nbytes == root.nbytes
+
+
+def _reduce_table(value: Any, *, is_copied: bool) -> Any:
+    """Reduce a DataFrame or a Series that shares memory with another, so that it still copies that before a write.
+
+    pandas keeps that knowledge in weak references, which a pickle loses. A table that refers to itself acts the same.
+    One that was sent earlier may lack that reference, so its memory `is_copied` instead of being shared.
+    """
+    if global_at("pandas.core.generic", "NDFrame") in type(value).__mro__:
+        with suppress(AttributeError, LookupError, TypeError, ValueError):  # A subclass may have another pickle.
+            make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
+            manager = state["_mgr"]
+            if any(each.refs.has_reference() for each in manager.blocks):
+                steps = manager, by_value.Call(type(manager).add_references, manager, manager)
+                loaded = manager.copy(deep=True) if is_copied else by_value.Call(getitem, steps, 0)
+                return make, arguments, state | {"_mgr": loaded}, *others
+    return NotImplemented
 
 
 def _reduce_weak(value: Any) -> Any:
@@ -266,6 +285,8 @@ class _LinkedPickler(_DefinitionPickler):
             make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
             return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
         subject = self._subject
+        if (table := _reduce_table(value, is_copied=subject.has_old_lender)) is not NotImplemented:
+            return table
         # Stored calls and cached results must not depend on a file that may change or disappear.
         region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None
         is_in_file = region is not None and bool(region.file)

@@ -430,6 +430,7 @@ class ScriptGlobals:
             for key in keys - references.keys():
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])
                 found.lenders[name] = lender
+                subject.has_old_lender |= lender not in self._new_parts
             lender.shared |= keys - {lender.identity}
         return references
 
