@@ -1,4 +1,4 @@
-"""A module's arrays have the script's values in a call, and share memory as they do in the script."""
+"""Arrays have the script's values in a call, and share memory as they do in the script."""
 
 import random
 
@@ -86,3 +86,13 @@ def test_a_view_stays_a_part_of_its_array(tmp_path, case):
     start, early = MODULES[case]
     (tmp_path / "lab.py").write_text(f"import numpy, os\n{start}\ndef all(): return A[:200], B[:200]")
     check(tmp_path, early=f"import lab\n{early}", late="", arrays="lab.all()")
+
+
+def test_a_view_in_the_script_shares_its_memory_whatever_its_name_is(tmp_path):
+    early = "net = {'weights': numpy.arange(4)}\nbias, top = net['weights'][:2], net['weights'][2:]"
+    check(tmp_path, early=early, late="", arrays="[net['weights'], bias, top]")
+
+
+def test_a_view_of_a_reshaped_array_in_one_global_shares_its_memory(tmp_path):
+    early = "grid = [numpy.arange(9).reshape(3, 3)]\ngrid.append(grid[0][1:, 1:])"
+    check(tmp_path, early=early, late="", arrays="grid")

@@ -60,7 +60,7 @@ class Subject:
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
     lazy: set[int] = field(default_factory=set)  # Those that are sent as None, because a worker creates them again.
-    whole_views: dict[int, Any] | None = None  # The first global that covers each root, by the root's `id`.
+    whole_views: dict[int, Any] | None = None  # The first global or part that covers each root, by the root's `id`.
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
 
@@ -87,12 +87,13 @@ class Subject:
             return {id(value): (0, value)}
         return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
 
-    def bases_of(self, part: Any) -> list[Any]:
-        """Return the arrays of which a part can be sent as a view: its root, and a global that covers all of that."""
+    def bases_of(self, part: Any, parts: Parts) -> list[Any]:
+        """Return the arrays of which a part can be sent as a view: its root, and an array that covers all of that."""
         if (root := root_of_view(part)) is None:
             return []
         if self.whole_views is None:  # For example, the script has kept only the result of `reshape`.
-            views = ((root_of_view(each), each) for each in reversed(vars(sys.modules["__main__"]).copy().values()))
+            known = [*vars(sys.modules["__main__"]).copy().values(), *(each for _, each in parts.values())]
+            views = ((root_of_view(each), each) for each in reversed(known))
             self.whole_views = {id(it): view for it, view in views if _is_covered(it, view)}
         return [each for each in (root, self.whole_views.get(id(root), part)) if each is not part]
 
@@ -290,7 +291,7 @@ class _LinkedPickler(_DefinitionPickler):
         # Stored calls and cached results must not depend on a file that may change or disappear.
         region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None
         is_in_file = region is not None and bool(region.file)
-        for base in subject.bases_of(value):
+        for base in subject.bases_of(value, subject.parts):
             if is_in_file or id(base) in subject.parts or id(base) in subject.references:
                 return array_views.reduce_view(value, base)
         if (shared := memmaps.reduce_shared(value, region) if region else self._lent(value)) is not NotImplemented:

@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from itertools import count
 from types import FunctionType
 from typing import Any
 
@@ -211,7 +212,13 @@ class ScriptGlobals:
         """Return the globals that can be reached from `roots`. Raise `_TooLarge` if one is optional and too large."""
         namespace = _namespace()
         found: Checked = {}
-        waiting = sorted(roots, reverse=True)
+        ranks = dict(zip(namespace, count(0, -1)))
+
+        def priority(name: str) -> tuple[bool, int, str]:
+            """Put lenders first. Functions and classes cannot lend, and an array is usually older than its views."""
+            return not callable(namespace.get(name)), ranks.get(name, 1), name
+
+        waiting = sorted(roots, key=priority)
         while waiting:
             name = waiting.pop()
             if name in found or name in _SET_BY_NODE:
@@ -225,8 +232,7 @@ class ScriptGlobals:
             is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
             if not (is_own or (known.has_shared_memory and name in self._replaced_by_initializer)):
                 found[name] = known
-                # Data comes before the functions and classes that may contain its parts, because those cannot lend.
-                waiting += sorted(known.pickled.names, key=lambda each: (not callable(namespace.get(each)), each))
+                waiting += sorted(known.pickled.names, key=priority)
                 for each, lender in known.lenders.items():
                     checked.setdefault(each, lender)
         return found
@@ -365,7 +371,7 @@ class ScriptGlobals:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
-        bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part)}
+        bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part, parts)}
         wanted = {key: part for key, (_, part) in parts.items()} | bases
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
         found.generation = self._snapshots.generation if references else 0
