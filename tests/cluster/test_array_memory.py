@@ -96,3 +96,36 @@ def test_a_view_in_the_script_shares_its_memory_whatever_its_name_is(tmp_path):
 def test_a_view_of_a_reshaped_array_in_one_global_shares_its_memory(tmp_path):
     early = "grid = [numpy.arange(9).reshape(3, 3)]\ngrid.append(grid[0][1:, 1:])"
     check(tmp_path, early=early, late="", arrays="grid")
+
+
+def test_a_read_only_view_cannot_change_its_array(tmp_path):
+    (tmp_path / "lab.py").write_text("import numpy\nA = numpy.arange(4)")
+    early = "import lab\nlab.B = numpy.broadcast_to(lab.A, (2, 4))"
+    check(tmp_path, early=early, late="", arrays="[lab.A, lab.B, numpy.require(lab.B, requirements='W')]")
+
+
+@pytest.mark.parametrize("change", ["pass", "parts.B = lab.A[2:]"])
+def test_a_view_in_a_later_module_does_not_undo_a_write(tmp_path, change):
+    (tmp_path / "lab.py").write_text("import numpy\nA = numpy.arange(4)")
+    (tmp_path / "parts.py").write_text("import lab\nB = lab.A[:2]")
+    text = f"""
+        import lab, parts, tasksprint
+        {change}
+        def write(): lab.A[:] = 7
+        def look(): return [*parts.B.tolist(), *lab.A.tolist()]
+        with tasksprint.Executor(1) as ex:
+            ex.submit(write).result()
+            print(*ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("7 7 7 7 7 7\n", "")
+
+
+@pytest.mark.warns
+def test_the_scripts_slice_stays_out_of_a_random_array_that_a_worker_keeps(tmp_path):
+    start = f"import numpy\nA = numpy.random.permutation({LEAF_BYTES // 4})\n"
+    (tmp_path / "lab.py").write_text(start + "def head(): return A[:100]\ndef missing(): return len(A) - len({*A})")
+    text = "import lab, tasksprint\nlab.B = lab.head()\nprint(tasksprint.Executor(1).submit(lab.missing).result())"
+    done = script(tmp_path, text)
+    assert done.stdout == "0\n"
+    assert "too large" in done.stderr

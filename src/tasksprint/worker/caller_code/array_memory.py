@@ -23,6 +23,7 @@ class Placement(NamedTuple):
     root: int  # The number of the first array with the same root.
     is_view: bool
     is_linked: bool  # Whether some arrays with that root overlap.
+    is_writable: bool
     order: str  # "C" or "F".
     position: tuple[Any, ...]
 
@@ -37,7 +38,8 @@ def placements(objects: Mapping[int, Any]) -> dict[int, tuple[Any, ...]]:
         root = root_of(group[first := next(iter(group))])
         is_linked = root.flags.forc and not root.dtype.hasobject and overlap([*group.values()])
         for number, each in group.items():
-            found[number] = first, each.base is not None, is_linked, "F" if each.flags.fnc else "C", _position(each)
+            order = "F" if each.flags.fnc else "C"
+            found[number] = first, each.base is not None, is_linked, each.flags.writeable, order, _position(each)
     return found
 
 
@@ -73,6 +75,10 @@ class ArrayMemory:
         self._claimed[id(root)] = root
         return True
 
+    def release(self, placement: Placement) -> None:
+        """Put no further array into the memory for a root, because that has kept the worker's own values."""
+        self._roots.pop(placement.root, None)
+
     def view(self, placement: Placement, dtype: Any) -> Any:
         """Return an array in the memory for the script's root, or None if there is none that can be written."""
         shape, _, offset, strides, _ = placement.position
@@ -93,5 +99,5 @@ class ArrayMemory:
             made = values.copy(placement.order)
         else:
             made[...] = values
-        made.flags.writeable = values.flags.writeable
+        made.flags.writeable = placement.is_writable
         return made

@@ -5,8 +5,8 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from types import FunctionType
@@ -59,7 +59,7 @@ class Leaves:
             is_kept = is_made or self._is_unused_function(number) or is_memo(self._own_values.users, number, own)
             if not (is_kept or (is_first and keeps_own(record))):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
-            return own
+            return self._kept(number)
         if is_first and copy is own:
             return own
         if own is MISSING:
@@ -75,7 +75,7 @@ class Leaves:
         if is_first and may_be_equal and trial_copies.are_equal(own, copy):
             return self._placed(number, own)
         if is_first and (keeps_own(copy) or keeps_own(record)):
-            return own
+            return self._kept(number)
         if lost := _lost_by_pickle(own):
             # If its own copy equals the script's, the only difference is what every copy loses.
             if is_first and record.is_whole and trial_copies.are_equal(self.copy_of(own), copy):
@@ -105,6 +105,26 @@ class Leaves:
         if placement := self._records.placement(number):
             value = rebound.arrays.place(value, placement, is_copy=is_copy)
         return self._own.bind(number, value)
+
+    def _kept(self, number: int) -> Any:
+        """Return the worker's leaf, which stays different from the script's."""
+        if (placement := self._records.placement(number)) and number not in self._own.rebound.misplaced:
+            self._own.rebound.arrays.release(placement)
+        return self._objects[number]
+
+    @contextmanager
+    def keeping_writes(self, numbers: Iterable[int]) -> Iterator[None]:
+        """Keep what this worker has written into arrays, while the block compares new records that overlap them."""
+        roots = {each.root for each in map(self._records.placement, numbers) if each and each.is_linked}
+        own, written = self._own, []
+        for number in self._records.hints.arrays.keys() & own.applied.keys() if roots else ():
+            placement, array = self._records.placement(number), own.objects.get(number, MISSING)
+            is_shared = placement and placement.root in roots and number not in own.rebound.misplaced
+            if is_shared and trial_copies.digest(array) != own.applied[number].content[0]:
+                written.append(trial_copies.restorer(array, is_large_kept=True))
+        yield
+        for restore in filter(None, written):
+            restore()
 
     def _view_with(self, number: int, digest: bytes) -> Any:
         """Return a view that has the values of an array which is too large to send, or None."""

@@ -226,7 +226,8 @@ class ModuleState:
                     if self._own_values.arrange(number, self._objects[number]) or record.parent in moved:
                         moved.add(number)
         self._locate_files([root, *numbers])
-        self._obtain(root)
+        with self._leaves.keeping_writes(numbers):
+            self._obtain(root)
         self._leaves.share_items({*numbers})
         self._compared.add(root)
 
