@@ -60,6 +60,7 @@ class ArrayMemory:
     def __init__(self) -> None:
         self._roots: dict[int, Any] = {}  # The memory that stands for each root of the script.
         self._claimed: dict[int, Any] = {}  # The roots that stand for something, by `id`.
+        self.kept: set[int] = set()  # The script's roots whose memory has the worker's own values, and gets no views.
 
     def claim(self, own: Any, placement: Placement) -> bool:
         """Return whether the script's values may be written into an array. If so, reserve its memory for their root."""
@@ -75,15 +76,11 @@ class ArrayMemory:
         self._claimed[id(root)] = root
         return True
 
-    def release(self, placement: Placement) -> None:
-        """Put no further array into the memory for a root, because that has kept the worker's own values."""
-        self._roots.pop(placement.root, None)
-
     def view(self, placement: Placement, dtype: Any) -> Any:
         """Return an array in the memory for the script's root, or None if there is none that can be written."""
         shape, _, offset, strides, _ = placement.position
         with suppress(KeyError, TypeError, ValueError):
-            if (root := self._roots[placement.root]).flags.forc and not dtype.hasobject:
+            if (root := self._roots[placement.root]).flags.forc and not (dtype.hasobject or placement.root in self.kept):
                 return view_of(root, shape, dtype, offset, strides, writable=True)
         return None
 

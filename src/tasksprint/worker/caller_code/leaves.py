@@ -109,7 +109,7 @@ class Leaves:
     def _kept(self, number: int) -> Any:
         """Return the worker's leaf, which stays different from the script's."""
         if (placement := self._records.placement(number)) and number not in self._own.rebound.misplaced:
-            self._own.rebound.arrays.release(placement)
+            self._own.rebound.arrays.kept.add(placement.root)
         return self._objects[number]
 
     @contextmanager
@@ -147,7 +147,7 @@ class Leaves:
 
         is_same = trial_copies.digest(own, number_of) == digest
         keys = dict.keys(own) if issubclass(type(own), dict) else own if type(own) in (set, frozenset) else ()
-        is_same &= self._own.rebound.spared.isdisjoint(parts)  # Such a part may be replaced.
+        is_same &= self._own.rebound.misplaced.isdisjoint(parts)  # Such a part may be replaced.
         for part in filter(None, parts) if keys or not is_same else ():
             with suppress(Unavailable):
                 self._obtain(part)
