@@ -33,6 +33,7 @@ from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layou
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
+from tasksprint.worker.pickling.shared_memory import updated_file
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
@@ -406,9 +407,8 @@ class ModuleObjects:
 
     def _may_be_changed(self, node: NumberedObject) -> bool:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""
-        # A worker sees what the script has written into a file that both map.
-        is_mapped = layout.library_name(type(node.value)) == "numpy.memmap" and node.value.mode == "r+"
-        fields: list[tuple[int, Any]] = [(id(node.value), it) for it in (("shape", "dtype") if is_mapped else [None])]
+        steps = ("shape", "dtype") if updated_file(node.value) else [None]  # `Hints.written_maps` covers its items.
+        fields: list[tuple[int, Any]] = [(id(node.value), step) for step in steps]
         while parent := self.nodes.get(node.parent):
             fields += (id(parent.value), node.step), (id(parent.value), id(node.value))
             if type(node.step) is int:  # A worker finds such an item by its position.

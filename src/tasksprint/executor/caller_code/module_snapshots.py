@@ -30,6 +30,7 @@ from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, bytecode, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
 from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.shared_memory import updated_file
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
 # sent, unless the script's code names them. A worker then warns if its own value is different.
@@ -148,6 +149,7 @@ class ModuleSnapshots:
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
         cached = [(it, nodes[it].value) for it in records if it in nodes and type(nodes[it].value) is CachedFunction]
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
+        maps = [(it, each) for it, each in opaque if updated_file(each) and (id(each), None) in script.assigned_fields]
         hints = Hints(
             uses,
             script.strings_among(steps | graph.DYNAMIC_ACCESS | texts),
@@ -172,6 +174,7 @@ class ModuleSnapshots:
             rebound=(rebound := object_hints.rebound(parts.values(), nodes, script)),
             unshared=object_hints.unshared_in(rebound, nodes),
             arrays=placements({it: nodes[it].value for it in parts.values()}),
+            written_maps={it: updated_file(each) for it, each in maps},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

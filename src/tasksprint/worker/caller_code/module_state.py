@@ -288,6 +288,8 @@ class ModuleState:
             self._fill(number, None)
         elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
+        elif self._files.may_lack_writes(number, value):
+            self._records.report(number, None, "the script may have written into it, and they may map another file")
         elif not (record.is_whole or number in self._files.moved or is_memo(self._own_values.users, number, value)):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]

@@ -9,6 +9,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.pickling.layout import signature
+from tasksprint.worker.pickling.shared_memory import updated_file
 from tasksprint.worker.pickling.transient import file_of
 
 
@@ -38,6 +39,11 @@ class OpenFiles:
         is_item = any(type(each) is not str for each in route)
         is_in_used_container = is_item and changes.is_within_reach(field)
         return is_in_used_container or changes.is_written(field) or changes.may_assign(route, visibly=True)
+
+    def may_lack_writes(self, number: int, own: Any) -> bool:
+        """Return whether the script may have written into a mapped file that is not known to be this worker's."""
+        path = self._records.hints.written_maps.get(number)
+        return path is not None and not (self._is_local() and updated_file(own) == path)
 
     def matches(self, numbers: Iterable[int], candidates: Iterable[Any]) -> Iterator[tuple[int, Any]]:
         """Pair records with those of a worker's objects that have their files. Each object is used at most once."""

@@ -98,6 +98,12 @@ def is_in_file(value: Any) -> bool:
     return is_mapped(value) and any(each.file for each in regions_of([value]).values())
 
 
+def updated_file(value: Any) -> str:
+    """Return the path of a `numpy.memmap` that changes an existing file, or ""."""
+    is_updated = layout.library_name(type(value)) == "numpy.memmap" and value.mode == "r+"
+    return str(value.filename or "") if is_updated else ""
+
+
 class WatchedCopies:
     """A worker's copies of the script's shared memory."""
 
