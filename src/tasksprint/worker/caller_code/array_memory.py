@@ -80,7 +80,8 @@ class ArrayMemory:
         """Return an array in the memory for the script's root, or None if there is none that can be written."""
         shape, _, offset, strides, _ = placement.position
         with suppress(KeyError, TypeError, ValueError):
-            if (root := self._roots[placement.root]).flags.forc and not (dtype.hasobject or placement.root in self.kept):
+            root = self._roots[placement.root]
+            if root.flags.forc and not (dtype.hasobject or placement.root in self.kept):
                 return view_of(root, shape, dtype, offset, strides, writable=True)
         return None
 

@@ -27,7 +27,7 @@ class ReboundObjects:
         self._records, self.arrays = records, ArrayMemory()
         self.spared: set[int] = set()  # The records whose state must not go into the object that was found.
         self._different: set[int] = set()  # Those of them whose objects differ, or have a part that does.
-        self.misplaced: set[int] = set()  # Those that are arrays in the wrong memory, whether or not they differ.
+        self.misplaced: set[int] = set()  # The spared arrays, until they have a successor in the right memory.
 
     def stand_in(self, number: int, fields: dict[Step, Any]) -> Any:
         """Return the object that gets a record's state. `fields` are those of its holder."""
