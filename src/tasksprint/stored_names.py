@@ -35,7 +35,7 @@ TABLE = [
     ("api.records", "tasksprint.api.records", "ClientInfo JobSummary LogOutput MemberInfo"),
     ("apps.calls.actor_state", "tasksprint.worker.actors.actor_state", "NotSaveable global_named use_as_dict"),
     ("apps.calls.actors", "tasksprint.worker.actors.actors", "read_only"),
-    ("apps.calls.array_views", "tasksprint.worker.actors.array_views", "view_of"),
+    ("apps.calls.array_views", "tasksprint.worker.pickling.array_views", "view_of"),
     ("apps.calls.blobs", "tasksprint.worker.pickling.blobs", "read_location"),
     ("apps.calls.by_value", "tasksprint.worker.pickling.by_value", "UnpicklableType cached custom_enum register_all"),
     ("apps.calls.by_value", "tasksprint.worker.pickling.by_value", "fill_class fill_new_class skeleton tracked_class"),

@@ -19,10 +19,9 @@ from cloudpickle import cloudpickle as internals
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
-from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import owners, script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory, transient, trial_copies
+from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
     follow,

@@ -8,8 +8,7 @@ import sys
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.worker.actors import array_views
-from tasksprint.worker.pickling import given, shared_memory
+from tasksprint.worker.pickling import array_views, given, shared_memory
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
 COPIED_BYTES = 64 << 20

@@ -23,11 +23,11 @@ from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import torch_seeds
-from tasksprint.worker.actors import array_views, tensors
+from tasksprint.worker.actors import tensors
 from tasksprint.worker.actors.outline import Outline
 from tasksprint.worker.actors.outside_state import Route, is_library
 from tasksprint.worker.caller_code.script import ResultPickler
-from tasksprint.worker.pickling import blobs, copy_check, transient
+from tasksprint.worker.pickling import array_views, blobs, copy_check, transient
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import once_per_class
 

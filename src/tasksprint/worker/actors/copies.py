@@ -8,8 +8,7 @@ from functools import lru_cache
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.actors import array_views
-from tasksprint.worker.pickling import by_value, copy_check
+from tasksprint.worker.pickling import array_views, by_value, copy_check
 from tasksprint.worker.pickling.copy_check import Path, path_text
 
 BUDGET_OBJECTS = 2_000_000
