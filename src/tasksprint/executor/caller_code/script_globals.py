@@ -17,7 +17,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from itertools import count
 from types import FunctionType
 from typing import Any
 
@@ -102,6 +101,7 @@ class ScriptGlobals:
     def __init__(self, owner: Owner, snapshots: ModuleSnapshots, lock: threading.RLock) -> None:
         self._owner, self._snapshots, self._lock = owner, snapshots, lock
         self._globals: dict[str, _Global] = {}
+        self._places: dict[str, int] = {}  # The order in which the script has defined its globals.
         self._tables: dict[tuple[frozenset[str], frozenset[str]], GlobalsTable] = {}
         self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
         self._set_by_initializer: set[str] = set()
@@ -130,6 +130,8 @@ class ScriptGlobals:
             return _EMPTY
         with self._lock, ExitStack() as stack:
             stack.callback(self._new_parts.clear)
+            if (names := list(_namespace())) != list(self._places):
+                self._places = {name: place for place, name in enumerate(names)}
             needed = self._reach(roots | changes.names if has_modules else roots, checked)
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
@@ -187,8 +189,7 @@ class ScriptGlobals:
             return self._tables[key]
         if not everything:
             return _EMPTY
-        order = {name: place for place, name in enumerate(list(_namespace()))}
-        everything = dict(sorted(everything.items(), key=lambda item: order.get(item[0], len(order))))
+        everything = dict(sorted(everything.items(), key=lambda item: self._places.get(item[0], len(self._places))))
         made = plain({
             name: script.Definition(found.version, _blob(found), name in optional, found.is_partial)
             for name, found in everything.items()
@@ -212,13 +213,7 @@ class ScriptGlobals:
         """Return the globals that can be reached from `roots`. Raise `_TooLarge` if one is optional and too large."""
         namespace = _namespace()
         found: Checked = {}
-        ranks = dict(zip(namespace, count(0, -1)))
-
-        def priority(name: str) -> tuple[bool, int, str]:
-            """Put lenders first. Functions and classes cannot lend, and an array is usually older than its views."""
-            return not callable(namespace.get(name)), ranks.get(name, 1), name
-
-        waiting = sorted(roots, key=priority)
+        waiting = self._lenders_last(roots)
         while waiting:
             name = waiting.pop()
             if name in found or name in _SET_BY_NODE:
@@ -232,10 +227,15 @@ class ScriptGlobals:
             is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
             if not (is_own or (known.has_shared_memory and name in self._replaced_by_initializer)):
                 found[name] = known
-                waiting += sorted(known.pickled.names, key=priority)
+                waiting += self._lenders_last(known.pickled.names)
                 for each, lender in known.lenders.items():
                     checked.setdefault(each, lender)
         return found
+
+    def _lenders_last(self, names: Iterable[str]) -> list[str]:
+        """Sort globals for a stack. Functions and classes cannot lend, and an array is usually older than its views."""
+        namespace, places = _namespace(), self._places
+        return sorted(names, key=lambda it: (not callable(namespace.get(it)), -places.get(it, -1), it))
 
     def _optional(self, wildcards: set[str], checked: Checked) -> Checked:
         """Return the globals that the call may look up dynamically (as with `eval`), if they can be sent."""
