@@ -63,6 +63,7 @@ TABLE = [
     ("apps.calls.user_code", "tasksprint.worker.caller_code.user_code", "Archive Module install"),
     ("apps.calls.worker", "tasksprint.worker.process", "InitializerFailed MissingModule"),
     ("apps.calls.node", "tasksprint.worker.process", "MissingModule"),
+    ("worker.caller_code.counterparts", "tasksprint.worker.caller_code.counterparts", "Unavailable"),
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "Imports install"),
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "understood"),
     ("worker.caller_code.object_graph", "tasksprint.worker.caller_code.object_graph", "Record"),
