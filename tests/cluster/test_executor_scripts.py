@@ -681,6 +681,23 @@ def test_inspecting_a_global_does_not_count_as_changing_it(tmp_path):
     assert script(tmp_path, text).stdout == "[('xx', 2), ('xxx', 3)]\n"
 
 
+@pytest.mark.parametrize("holder", ["HOLDER = {}", "from lab import HOLDER"])
+@pytest.mark.parametrize("order", [1, -1])
+def test_inspecting_a_shared_part_does_not_reset_its_holder(tmp_path, holder, order):
+    (tmp_path / "lab.py").write_text("HOLDER = {}")
+    text = f"""
+        import functools, io, tasksprint
+        {"; ".join([holder, "buffer, bound = io.StringIO(), functools.partial(max, [])"][::order])}
+        HOLDER.update(buffer=buffer, bound=bound, rows=[])
+        def add():
+            HOLDER["buffer"].write("x"), HOLDER["bound"].args[0].append(1), HOLDER["rows"].append(1)
+            return {{buffer.tell(), len(bound.args[0]), len(HOLDER["rows"])}}
+        with tasksprint.Executor(1) as ex:
+            print([ex.submit(add).result() for _ in range(3)])
+    """
+    assert script(tmp_path, text).stdout == "[{1}, {2}, {3}]\n"
+
+
 def test_a_library_may_be_given_part_of_a_cycle_in_a_module_that_is_imported_later(tmp_path):
     (library := tmp_path / "site-packages").mkdir()
     (library / "tools.py").write_text("LEVEL = 1")

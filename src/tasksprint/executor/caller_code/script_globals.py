@@ -401,13 +401,13 @@ class ScriptGlobals:
         )
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
+        if any(map(trial_copies.has_lazy_dict, {type(part) for _, part in parts.values()})):
+            found.inspected = self._subject(subject.name, value).fingerprint().digest()
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
 
     def _check_stability(self, subject: Subject, parts: Parts, found: _Global, size: int) -> None:
-        """Note the digests that the global may have from now on, although the script has not changed it."""
+        """Give a global a steady digest if each pickling changes its pickle."""
         kinds = {type(part) for _, part in parts.values() if not callable(part)}
-        if any(each.__dictoffset__ and not layout.is_open(each) for each in kinds):
-            found.inspected = subject.fingerprint().digest()
         if size > STEADY_BYTES or not any(layout.is_open(each) and layout.has_own_pickling(each) for each in kinds):
             return
         again = found.inspected or subject.fingerprint().digest()

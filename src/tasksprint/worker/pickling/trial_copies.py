@@ -111,7 +111,15 @@ class _ContentsPickler(Pickler):
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
+        if has_lazy_dict(type(value)):
+            layout.own_dict(value)  # Otherwise, a later look at the object would change the digest.
         return super().reducer_override(value)
+
+
+@layout.once_per_class
+def has_lazy_dict(kind: type) -> bool:
+    """Return whether the first use of an instance's `__dict__` may change its pickle, as with `io.StringIO`."""
+    return bool(kind.__dictoffset__) and not (layout.is_open(kind) or issubclass(kind, by_value.NAMED))
 
 
 def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tuple[bytes, tuple[bytes, blobs.Buffers]]:
