@@ -122,6 +122,20 @@ def test_a_view_in_a_later_module_does_not_undo_a_write(tmp_path, change):
 
 
 @pytest.mark.warns
+def test_a_changed_view_in_a_later_module_arrives_although_its_array_is_too_large(tmp_path):
+    (tmp_path / "lab.py").write_text(f"import numpy\nA = numpy.zeros({LEAF_BYTES // 4})\ndef size(): return len(A)")
+    (tmp_path / "parts.py").write_text("import lab\nB = lab.A[:2]")
+    text = """
+        import lab, parts, tasksprint
+        parts.B[:] = 7
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lab.size).result()
+            print(ex.submit(lambda: parts.B.sum()).result())
+    """
+    assert script(tmp_path, text).stdout == "14.0\n"
+
+
+@pytest.mark.warns
 def test_the_scripts_slice_stays_out_of_a_random_array_that_a_worker_keeps(tmp_path):
     start = f"import numpy\nA = numpy.random.permutation({LEAF_BYTES // 4})\n"
     (tmp_path / "lab.py").write_text(start + "def head(): return A[:100]\ndef missing(): return len(A) - len({*A})")

@@ -29,6 +29,7 @@ class Leaves:
         """`obtain` returns the object for a record, in the script's state."""
         self._own, self._own_values, self._obtain = own, own_values, obtain
         self._records, self._objects = own.records, own.objects
+        self._kept_digests: dict[int, bytes] = {}  # Of the arrays that have not got the script's values.
 
     def update(self, number: int, old: Record | None) -> Any:
         """Return a leaf in the script's state. `old` is the version of its record that has been applied."""
@@ -110,6 +111,7 @@ class Leaves:
         """Return the worker's leaf, which stays different from the script's."""
         if (placement := self._records.placement(number)) and number not in self._own.rebound.misplaced:
             self._own.rebound.arrays.kept.add(placement.root)
+            self._kept_digests[number] = trial_copies.digest(self._objects[number])
         return self._objects[number]
 
     @contextmanager
@@ -120,7 +122,8 @@ class Leaves:
         for number in self._records.hints.arrays.keys() & own.applied.keys() if roots else ():
             placement, array = self._records.placement(number), own.objects.get(number, MISSING)
             is_shared = placement and placement.root in roots and number not in own.rebound.misplaced
-            if is_shared and trial_copies.digest(array) != own.applied[number].content[0]:
+            unwritten = own.applied[number].content[0], self._kept_digests.get(number)
+            if is_shared and trial_copies.digest(array) not in unwritten:
                 written.append(trial_copies.restorer(array, is_large_kept=True))
         yield
         for restore in filter(None, written):
