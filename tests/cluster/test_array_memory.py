@@ -146,8 +146,9 @@ def test_the_scripts_slice_stays_out_of_a_random_array_that_a_worker_keeps(tmp_p
 
 
 @pytest.mark.warns
-def test_a_write_into_a_file_that_the_workers_do_not_map_causes_a_warning(tmp_path):
-    start = "import numpy, os\nnumpy.arange(4).tofile(path := str(os.getpid()))\n"
+@pytest.mark.parametrize("rest", ["(path := str(os.getpid()))", "(path := 'a')", "('b'); os.replace('b', path := 'a')"])
+def test_a_write_into_a_file_that_the_workers_do_not_map_causes_a_warning(tmp_path, rest):
+    start = f"import numpy, os\nnumpy.arange(4).tofile{rest}\n"
     (tmp_path / "lab.py").write_text(start + "A = numpy.memmap(path, mode='r+')\ndef first(): return A[0]")
     done = script(tmp_path, "import lab, tasksprint\nlab.A[0] = 7\ntasksprint.Executor(1).submit(lab.first).result()")
     assert "lab.A is not the same" in done.stderr

@@ -71,6 +71,7 @@ class ModuleState:
 
     def look_for(self, numbers: Iterable[int]) -> None:
         """Note the new records of a snapshot, with parents before their children."""
+        self._files.watch_maps()
         roots: dict[int, int] = {}
         for number in numbers:
             if (parent := self._records[number].parent) >= 0:
