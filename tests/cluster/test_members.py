@@ -112,7 +112,8 @@ def restore_from_backup(cluster: TokenCluster) -> None:
 
 def test_a_token_names_the_new_address_of_a_coordinator_that_has_just_moved(cluster: TokenCluster) -> None:
     cluster.coordinator("a")
-    cluster.kill("a")
-    cluster.coordinator("a", "--listen", "127.0.0.2:0")
-    (address,) = tokens.read(cluster.command("token", "--role", "client").strip()).addresses
-    assert address.startswith("127.0.0.2:")
+    for host in ["127.0.0.2", "127.0.0.1"] * 10:  # The command races with the election.
+        cluster.kill("a")
+        cluster.coordinator("a", "--listen", f"{host}:0")
+        (address,) = tokens.read(cluster.command("token", "--role", "client").strip()).addresses
+        assert address.startswith(f"{host}:")

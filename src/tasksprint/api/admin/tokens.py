@@ -37,32 +37,22 @@ async def create_token(
         lasts_s: The number of seconds for which the holder keeps its access after joining. Zero means until the token
             is revoked.
     """
-    addresses = [row["address"] for row in await list_members(connection)]
-    return await _issue(connection, addresses, role, valid_s, user=user, lasts_s=lasts_s)
+    return await _issue(connection, role, valid_s, user=user, lasts_s=lasts_s)
 
 
 async def create_replacement_token(connection: ClusterConnection, name_or_id: str) -> tuple[str, str]:
     """Return the name of a dead coordinator, and a token with which a new coordinator takes its place."""
-    members = await list_members(connection)
-    dead = find_member(members, name_or_id)
+    dead = find_member(await list_members(connection), name_or_id)
     if dead["state"] != UNREACHABLE:
         raise ClusterError(
             f"{dead['name']} is alive, and only a dead coordinator can be replaced; to move it, let a new one join and "
             f"then run `tasksprint members remove {dead['name']}`"
         )
-    others = [row["address"] for row in members if row is not dead]
-    return dead["name"], await _issue(connection, others, "coordinator", TOKEN_LIFE_S, replaces=dead["id"])
+    return dead["name"], await _issue(connection, "coordinator", TOKEN_LIFE_S, replaces=dead["id"])
 
 
 async def _issue(
-    connection: ClusterConnection,
-    addresses: list[str],
-    role: str,
-    valid_s: int,
-    *,
-    replaces: int = 0,
-    user: str = "",
-    lasts_s: int = 0,
+    connection: ClusterConnection, role: str, valid_s: int, *, replaces: int = 0, user: str = "", lasts_s: int = 0
 ) -> str:
     """Sign and return a token. Also record it in the cluster's list of tokens, if the cluster has such a list."""
     identity = connection.identity
@@ -76,6 +66,8 @@ async def _issue(
     if await _lists_tokens(connection):
         record = IssuedToken(claims.id, role, claims.bearer, int(time.time()), expires_s, lasts_s)
         await change(connection, lambda request: wire.ChangeMembers(request, 0, issued=record))
+    # The leader records a coordinator's new address before the token, so the addresses are current only now.
+    addresses = [row["address"] for row in await list_members(connection) if row["id"] != replaces]
     return tokens.write(tokens.make_token(identity.secret, identity.cluster, claims, addresses))
 
 

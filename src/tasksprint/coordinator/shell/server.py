@@ -417,7 +417,7 @@ class CoordinatorServer:
         if link.kind == "client":
             self.core.link_opened(link.data, link.version)
         else:
-            self._record_addresses()  # The command may create a token, which must not name an old address.
+            self._record_addresses()  # The command may list the members.
         if self._coordinators_message:
             link.send(self._coordinators_message)
 
@@ -442,6 +442,8 @@ class CoordinatorServer:
             except Refused as refused:
                 link.send(wire.encode(wire.Answer(getattr(message, "request", 0), str(refused), b"")))
                 continue
+            if isinstance(message, wire.ChangeMembers) and message.issued is not None:
+                self._record_addresses()  # The command may have connected before this coordinator was elected.
             if isinstance(message, wire.SchedulerLog):
                 self._ended_jobs.read_log(link, message)
             elif isinstance(message, wire.GetBackup):
