@@ -4,10 +4,11 @@ import re
 
 import pytest
 from tests.models.configurations import LARGE, SMALL
-from tests.models.spin import FOLDER, check
+from tests.models.spin import FOLDER, check, is_installed
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not is_installed(), reason="needs spin and gcc")
 @pytest.mark.parametrize("configuration", SMALL, ids=str)
 def test_a_model_is_violated_only_with_a_bug(configuration):
     assert check(configuration).is_violated == bool(configuration.bug)
