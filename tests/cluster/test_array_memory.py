@@ -74,6 +74,10 @@ MODULES = {
         f"A = numpy.arange({LEAF_BYTES // 4})\ndef cut(at):\n global B\n B = A[at:]\ncut(1)",
         "lab.cut(2)",
     ),
+    "created by the first import": (
+        "A = numpy.memmap('a', mode='r+' if os.path.exists('a') else 'w+', shape=4)\nB = A[1:]",
+        "lab.A[1] = 7",
+    ),
     "mapped": (
         "if not os.path.exists('a'): numpy.arange(4).tofile('a')\nA = numpy.memmap('a', mode='r+')\nB = A[1:]",
         "lab.A[1] = 7",
@@ -146,9 +150,17 @@ def test_the_scripts_slice_stays_out_of_a_random_array_that_a_worker_keeps(tmp_p
 
 
 @pytest.mark.warns
-@pytest.mark.parametrize("rest", ["(path := str(os.getpid()))", "(path := 'a')", "('b'); os.replace('b', path := 'a')"])
-def test_a_write_into_a_file_that_the_workers_do_not_map_causes_a_warning(tmp_path, rest):
-    start = f"import numpy, os\nnumpy.arange(4).tofile{rest}\n"
-    (tmp_path / "lab.py").write_text(start + "A = numpy.memmap(path, mode='r+')\ndef first(): return A[0]")
+@pytest.mark.parametrize(
+    "start",
+    [
+        "numpy.arange(4).tofile(path := str(os.getpid())); A = numpy.memmap(path)",
+        "numpy.arange(4).tofile('a'); A = numpy.memmap('a')",
+        "A = numpy.memmap('a', mode='w+', shape=4)",
+        "A = numpy.memmap('a'); A.fill(0)",
+    ],
+)
+def test_a_write_into_a_mapped_file_that_a_worker_lacks_causes_a_warning(tmp_path, start):
+    (tmp_path / "a").write_bytes(bytes(4))
+    (tmp_path / "lab.py").write_text(f"import numpy, os\n{start}\ndef first(): return A[0]")
     done = script(tmp_path, "import lab, tasksprint\nlab.A[0] = 7\ntasksprint.Executor(1).submit(lab.first).result()")
     assert "lab.A is not the same" in done.stderr

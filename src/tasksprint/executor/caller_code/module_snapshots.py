@@ -30,7 +30,7 @@ from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, bytecode, layout, transient
 from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
 from tasksprint.worker.pickling.module_locations import may_be_user_module
-from tasksprint.worker.pickling.shared_memory import updated_file
+from tasksprint.worker.pickling.shared_memory import digest_of_map, updated_file
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
 # sent, unless the script's code names them. A worker then warns if its own value is different.
@@ -174,7 +174,7 @@ class ModuleSnapshots:
             rebound=(rebound := object_hints.rebound(parts.values(), nodes, script)),
             unshared=object_hints.unshared_in(rebound, nodes),
             arrays=placements({it: nodes[it].value for it in parts.values()}),
-            written_maps={it: updated_file(each) for it, each in maps},
+            written_maps={it: digest_of_map(each) for it, each in maps},
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}

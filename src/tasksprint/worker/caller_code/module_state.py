@@ -71,7 +71,6 @@ class ModuleState:
 
     def look_for(self, numbers: Iterable[int]) -> None:
         """Note the new records of a snapshot, with parents before their children."""
-        self._files.watch_maps()
         roots: dict[int, int] = {}
         for number in numbers:
             if (parent := self._records[number].parent) >= 0:
@@ -290,7 +289,7 @@ class ModuleState:
         elif self._files.is_replaced(number, self._objects[number]):
             self._records.report(number, None, f"only the script's is open on {self._records.hints.files[number]!r}")
         elif self._files.may_lack_writes(number, value):
-            self._records.report(number, None, "the script may have written into it, and they may map another file")
+            self._records.report(number, None, "the script may have written into it, and their contents may differ")
         elif not (record.is_whole or number in self._files.moved or is_memo(self._own_values.users, number, value)):
             self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]

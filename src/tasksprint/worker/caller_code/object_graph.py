@@ -168,7 +168,7 @@ class Hints(NamedTuple):
     rebound: Mapping[int, tuple[Route, Any] | None] = {}
     unshared: Collection[int] = ()  # Their parts that have no other holder.
     arrays: Mapping[int, tuple[Any, ...]] = {}  # The fields of each array's `Placement`.
-    written_maps: Mapping[int, str] = {}  # The path of each `numpy.memmap` into which it may have written.
+    written_maps: Mapping[int, bytes] = {}  # The digest of each `numpy.memmap` into which it may have written.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from os.path import samefile
 from typing import Any
 
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.pickling.layout import signature
-from tasksprint.worker.pickling.shared_memory import updated_file
+from tasksprint.worker.pickling.shared_memory import digest_of_map
 from tasksprint.worker.pickling.transient import file_of
 
 
@@ -20,7 +17,6 @@ class OpenFiles:
     def __init__(self, changes: PossibleChanges, is_local: Callable[[], bool]) -> None:
         self._changes, self._records, self._is_local = changes, changes.records, is_local
         self.moved = set[int]()  # The records for which `matches` has found exactly one object.
-        self._recreated, self._is_watching = set[str](), False  # The mapped files that this worker has written anew.
 
     def differs(self, number: int, own: Any) -> bool:
         """Return whether a worker's object is known to have another file than the script's."""
@@ -44,22 +40,13 @@ class OpenFiles:
         is_in_used_container = is_item and changes.is_within_reach(field)
         return is_in_used_container or changes.is_written(field) or changes.may_assign(route, visibly=True)
 
-    def watch_maps(self) -> None:
-        """Notice from now on if an import recreates a mapped file into which the script may have written."""
-        if self._records.hints.written_maps and not self._is_watching:
-            self._is_watching = True
-            sys.addaudithook(self._audit)
-
-    def _audit(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event in ("os.remove", "os.rename") or (event == "open" and arguments[2] & os.O_TRUNC):
-            changed = arguments[1] if event == "os.rename" else arguments[0]
-            with suppress(OSError, ValueError):
-                self._recreated |= {it for it in self._records.hints.written_maps.values() if samefile(it, changed)}
-
     def may_lack_writes(self, number: int, own: Any) -> bool:
-        """Return whether the script may have written into a mapped file that is not known to be this worker's."""
-        path = self._records.hints.written_maps.get(number)
-        return path is not None and not (self._is_local() and updated_file(own) == path and path not in self._recreated)
+        """Return whether the script may have written into a mapped file, and this worker's is not known to have that.
+
+        The same path is no proof, because the module may reset the file in each import.
+        """
+        digest = self._records.hints.written_maps.get(number)
+        return digest is not None and not (digest and digest == digest_of_map(own))
 
     def matches(self, numbers: Iterable[int], candidates: Iterable[Any]) -> Iterator[tuple[int, Any]]:
         """Pair records with those of a worker's objects that have their files. Each object is used at most once."""

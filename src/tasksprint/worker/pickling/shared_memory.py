@@ -18,6 +18,7 @@ from tasksprint.worker.pickling import blobs, layout, notices
 WATCHED = -2  # Among the parts of a global, the key of the copies to watch. A worker of release 0.4 ignores it.
 # The modules whose objects can be pickled only while a child process is being started.
 _MODULES = {f"multiprocessing.{name}" for name in ("connection", "heap", "queues", "sharedctypes", "synchronize")}
+COMPARED_MAP_BYTES = 64 << 20
 CHECKING_SHARE = 0.05  # The largest share of a worker's time that is spent on looking for writes.
 
 
@@ -99,9 +100,18 @@ def is_in_file(value: Any) -> bool:
 
 
 def updated_file(value: Any) -> str:
-    """Return the path of a `numpy.memmap` that changes an existing file, or ""."""
-    is_updated = layout.library_name(type(value)) == "numpy.memmap" and value.mode == "r+"
+    """Return the path of a `numpy.memmap` whose writes reach its file, or ""."""
+    is_updated = layout.library_name(type(value)) == "numpy.memmap" and value.mode in ("r+", "w+")
     return str(value.filename or "") if is_updated else ""
+
+
+def digest_of_map(value: Any) -> bytes:
+    """Return the path and the digest of an `updated_file`, or `b""` if it is missing or too large."""
+    # Reading the mapping instead would crash this process if another one had truncated the file.
+    with suppress(OSError), open(path := updated_file(value), "rb") as file:
+        if os.path.getsize(path) <= COMPARED_MAP_BYTES:
+            return os.fsencode(path) + blobs.checksum(file.read(COMPARED_MAP_BYTES), [])
+    return b""
 
 
 class WatchedCopies:
