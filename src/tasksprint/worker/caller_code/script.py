@@ -94,15 +94,23 @@ class Script:
 
     def update(self, names: Iterable[str]) -> None:
         """Load those of the offered globals that are new to this process, or that the caller has changed."""
-        for name in names:
-            definition = self._table[name]
+        waiting, postponed = [*names][::-1], set[tuple[str, str]]()
+        while waiting:
+            definition = self._table[name := waiting.pop()]
             if name in (CHANGES, SOURCE) or self._is_loaded(name):
                 continue
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
                 vars(self.module).pop(name, None)
                 continue
-            self._load_whole(name)
+            try:
+                self._load_whole(name)
+            except pickle.UnpicklingError as error:  # A hook such as `__setstate__` may use a later global.
+                needed = str(error.__cause__.name) if type(error.__cause__) is NameError else ""
+                if needed not in self._table or (name, needed) in postponed:
+                    raise
+                postponed.add((name, needed))
+                waiting += name, needed
         for name, lines in source.passed.items() if (source := self._source()) else ():
             if name in vars(self.module) and self._searched.get(name) is not (value := vars(self.module)[name]):
                 key, self._searched[name] = unsendable.ResolvingName(name), value
