@@ -65,6 +65,48 @@ def test_the_keys_in_a_cycle_have_their_hashes(tmp_path, kind, size):
     check(tmp_path, GRAPH, f"lab.ring({size}, {kind})", call)
 
 
+@pytest.mark.parametrize("name", ["1", "uuid.uuid4()", "(pathlib.Path(), frozenset('ab'))"])
+@pytest.mark.parametrize("slots", ["", "__slots__ = 'edges', 'name'"])
+def test_a_global_may_be_a_key_in_its_own_part(tmp_path, name, slots):
+    before = f"""
+import pathlib, uuid
+index = {{}}
+root, other = lab.Node({name}, index), lab.Node(2, set())
+index[root] = other.edges.add((other, root))
+"""
+    call = "root in index, root.edges is index, (other, root) in other.edges, [*getattr(root, '__dict__', ())]"
+    check(tmp_path, GRAPH.replace("class Node:", f"class Node:\n    {slots}"), before, call)
+
+
+def test_a_key_is_not_hashed_with_its_classs_default(tmp_path):
+    text = """
+        import tasksprint
+        class Node:
+            tags = ()
+            def __hash__(self): return hash((self.name, *self.tags))
+        root = Node()
+        root.name, root.tags = 1, [2]
+        root.edges = {root}
+        print(tasksprint.Executor(1).submit(lambda: root in root.edges).exception())
+    """
+    assert "the global 'root' of the script fails" in script(tmp_path, text).stdout
+
+
+def test_loading_a_global_may_use_those_that_are_defined_later(tmp_path):
+    before = """
+MODEL = SCALE = None
+class Model:
+    def __getstate__(self): return 2
+    def __setstate__(self, size): self.size = scaled(size)
+class Scale(Model):
+    def __setstate__(self, size): self.size = SIZES[size]
+def scaled(size): return size * SCALE.size
+SIZES, MODEL, SCALE = {2: 5}, Model(), Scale()
+MODEL.size, SCALE.size = 10, 5
+"""
+    check(tmp_path, "", before, "MODEL.size")
+
+
 def test_a_new_key_survives_an_import_in_a_call(tmp_path):
     (tmp_path / "late.py").touch()
     check(tmp_path, GRAPH, "lab.rank('a'), lab.rank('b')", "lab.rank('b')")

@@ -16,6 +16,7 @@ from typing import Any
 
 from cloudpickle import cloudpickle as internals
 
+from tasksprint.executor.caller_code import hashed_cycles
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
@@ -59,6 +60,7 @@ class Subject:
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
     lazy: set[int] = field(default_factory=set)  # Those that are sent as None, because a worker creates them again.
+    early_keys: set[int] = field(default_factory=set)  # See `hashed_cycles`.
     whole_views: dict[int, Any] | None = None  # The first global or part that covers each root, by the root's `id`.
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
@@ -76,6 +78,7 @@ class Subject:
     def linked(self, references: Mapping[int, Any], parts: Parts) -> Pickled:
         """Return the pickle that is sent. Remove from `parts` those that existed only while the value was pickled."""
         self.references, self.parts = references, parts
+        self.early_keys = hashed_cycles.early_keys(self.memo.copy()) if parts else set()
         return self._pickled(_LinkedPickler)
 
     def shareable_parts(self) -> Parts:
@@ -285,6 +288,8 @@ class _LinkedPickler(_DefinitionPickler):
             make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
             return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
         subject = self._subject
+        if id(value) in subject.early_keys and (key := hashed_cycles.reduce_key(value)) is not NotImplemented:
+            return key
         if (table := _reduce_table(value, is_copied=subject.has_old_lender)) is not NotImplemented:
             return table
         # Stored calls and cached results must not depend on a file that may change or disappear.
