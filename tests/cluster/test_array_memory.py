@@ -164,3 +164,12 @@ def test_a_write_into_a_mapped_file_that_a_worker_lacks_causes_a_warning(tmp_pat
     (tmp_path / "lab.py").write_text(f"import numpy, os\n{start}\ndef first(): return A[0]")
     done = script(tmp_path, "import lab, tasksprint\nlab.A[0] = 7\ntasksprint.Executor(1).submit(lab.first).result()")
     assert "lab.A is not the same" in done.stderr
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("change", ["def start(): lab.A[0] = 7", "lab.A[0] = 7"])
+def test_an_attribute_that_the_copy_of_an_array_loses_causes_a_warning(tmp_path, change):
+    start = "import numpy\nclass Length(numpy.ndarray): unit = None\n"
+    (tmp_path / "lab.py").write_text(start + "A = numpy.zeros(2).view(Length)\nA.unit = 'm'")
+    done = script(tmp_path, f"import lab, tasksprint\n{change}\ntasksprint.Executor(1).submit(lambda: lab.A).result()")
+    assert ("its pickle leaves out .unit" in done.stderr) == change.startswith("lab")

@@ -43,7 +43,7 @@ class Leaves:
             return own  # The file is newer than the script's pickle of it.
         is_same, is_stale = self._compare(own, digest) if is_first and own is not MISSING else (False, False)
         if is_same and not is_stale:
-            if not record.is_whole and (lost := _lost_by_pickle(own)):
+            if not (record.is_whole or hasattr(type(own), "__array_finalize__")) and (lost := _lost_by_pickle(own)):
                 self._records.report(number, None, f"its pickle leaves out {lost}")
             return self._placed(number, own)
         try:
@@ -234,6 +234,7 @@ def _reordered(own: Any, copy: Any) -> dict[Any, Any] | None:
 
 
 def _lost_by_pickle(value: Any) -> str | None:
+    is_known_array = hasattr(type(value), "__array_finalize__") and layout.library_name(type(value))
     with suppress(pickle.UnpicklingError):
-        return None if hasattr(type(value), "__array_finalize__") else trial_copies.first_loss(value, [value])
+        return None if is_known_array else trial_copies.first_loss(value, [value])
     return None
