@@ -78,15 +78,21 @@ index[root] = other.edges.add((other, root))
     check(tmp_path, GRAPH.replace("class Node:", f"class Node:\n    {slots}"), before, call)
 
 
-def test_a_key_is_not_hashed_with_its_classs_default(tmp_path):
-    text = """
+def test_two_globals_share_a_key_with_slots(tmp_path):
+    module = GRAPH.replace("class Node:", "class Node:\n    __slots__ = 'edges', 'name'")
+    check(tmp_path, module, "nodes = [lab.Node(1, None)]; ranks = {nodes[0]: 1}", "[*ranks][0] is nodes[0]")
+
+
+@pytest.mark.parametrize("result", ["hash((self.name, *self.tags))", "self.stored"])
+def test_a_key_fails_to_load_instead_of_getting_a_wrong_hash(tmp_path, result):
+    text = f"""
         import tasksprint
         class Node:
             tags = ()
-            def __hash__(self): return hash((self.name, *self.tags))
+            def __hash__(self): return {result}
         root = Node()
-        root.name, root.tags = 1, [2]
-        root.edges = {root}
+        root.name, root.tags, root.stored = 1, [2], hash("name")
+        root.edges = {{root}}
         print(tasksprint.Executor(1).submit(lambda: root in root.edges).exception())
     """
     assert "the global 'root' of the script fails" in script(tmp_path, text).stdout

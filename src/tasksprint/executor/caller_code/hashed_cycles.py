@@ -21,13 +21,16 @@ from uuid import UUID
 from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.by_value import Call
 
+_HASH_MIN = 1 << 44  # Nearly all hashes of texts are larger, and most numeric ids are smaller.
+
 
 def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
     """Return the `id` of each hashed instance that a pickler has met before a container in which it is a key."""
-    kinds, found = set(filter(_is_hashed, {type(each) for _, each in memo.values()})), set[int]()
-    for place, container in memo.values() if kinds else ():
-        base: Any = next((each for each in (dict, set, frozenset) if issubclass(type(container), each)), None)
-        for key in list(base.__iter__(container)) if base else ():
+    types, found = {type(each) for _, each in memo.values()}, set[int]()
+    kinds = set(filter(is_hashed, types))
+    bases: dict[type, Any] = {it: base for it in types for base in (dict, set, frozenset) if issubclass(it, base)}
+    for place, container in (each for each in memo.values() if type(each[1]) in bases) if kinds else ():
+        for key in (it for it in list(bases[type(container)].__iter__(container)) if type(it) is not str):
             items = (id(each) for each in (key if type(key) is tuple else [key]) if type(each) in kinds)
             found.update(each for each in items if each in memo and memo[each][0] < place)
     return found
@@ -52,12 +55,14 @@ def reduce_key(value: Any) -> Any:
 def _determine_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
     with suppress(Exception):
         layout.set_fields(trial := object.__new__(type(value)), fields)
-        return hash(trial) == hash(value)
+        # A stored hash of a text is wrong in another process.
+        is_stored = hash(value) in (it for it in fields.values() if type(it) is int and abs(it) >= _HASH_MIN)
+        return hash(trial) == hash(value) and not is_stored
     return False
 
 
 @layout.once_per_class
-def _is_hashed(kind: Any) -> bool:
+def is_hashed(kind: Any) -> bool:
     """Return whether a user's class has a hash of its own, and no code runs when an instance is copied or dropped."""
     if type(kind.__hash__) is not FunctionType or layout.library_name(kind) or kind in copyreg.dispatch_table:
         return False
