@@ -56,8 +56,8 @@ def _determine_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
     with suppress(Exception):
         layout.set_fields(trial := object.__new__(type(value)), fields)
         # A stored hash of a text is wrong in another process.
-        is_stored = hash(value) in (it for it in fields.values() if type(it) is int and abs(it) >= _HASH_MIN)
-        return hash(trial) == hash(value) and not is_stored
+        stored = [each for each in fields.values() if type(each) is int and abs(each) >= _HASH_MIN]
+        return hash(trial) == hash(value) and hash(value) not in [*stored, *map(hash, stored)]
     return False
 
 
