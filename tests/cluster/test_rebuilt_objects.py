@@ -83,7 +83,7 @@ def test_two_globals_share_a_key_with_slots(tmp_path):
     check(tmp_path, module, "nodes = [lab.Node(1, None)]; ranks = {nodes[0]: 1}", "[*ranks][0] is nodes[0]")
 
 
-@pytest.mark.parametrize("result", ["hash((self.name, *self.tags))", "self.stored"])
+@pytest.mark.parametrize("result", ["hash((self.name, *self.tags))", "self.stored", "hash(self.stored)"])
 def test_a_key_fails_to_load_instead_of_getting_a_wrong_hash(tmp_path, result):
     text = f"""
         import tasksprint
@@ -111,6 +111,45 @@ SIZES, MODEL, SCALE = {2: 5}, Model(), Scale()
 MODEL.size, SCALE.size = 10, 5
 """
     check(tmp_path, "", before, "MODEL.size")
+
+
+def test_a_class_may_have_its_own_instances_as_keys(tmp_path):
+    before = """
+import collections, dataclasses
+@dataclasses.dataclass(frozen=True)
+class Unit: name: str
+KNOWN = Unit.known = {Unit('m'): 1}
+Unit.fixed, Unit.others = frozenset(KNOWN), [it(KNOWN) for it in (set, frozenset, collections.OrderedDict)]
+"""
+    check(tmp_path, "", before, "[Unit('m') in it for it in (KNOWN, Unit.fixed, *Unit.others)], KNOWN is Unit.known")
+
+
+def test_a_class_may_have_its_own_instances_whose_loading_needs_its_methods(tmp_path):
+    before = """
+import typing
+class Tag(typing.NamedTuple): text: str
+class Price:
+    def __getstate__(self): return {'amount': self.amount * CENTS}
+    def __setstate__(self, state): self.amount = state['amount'] // CENTS
+CENTS, Tag.none, Price.least = 100, Tag('none'), Price()
+Price.least.amount = 2
+"""
+    check(tmp_path, "", before, "[*Tag.none], Price.least.amount")
+
+
+@pytest.mark.warns
+def test_a_classs_instance_whose_state_cannot_be_set_causes_a_warning(tmp_path):
+    text = """
+        import tasksprint
+        class Price:
+            def __getstate__(self): return {"amount": 2}
+            def __setstate__(self, state): raise OSError
+        Price.least = Price()
+        print(tasksprint.Executor(1).submit(lambda: Price.least.amount).result())
+    """
+    done = script(tmp_path, text)
+    assert done.stdout == "2\n"
+    assert "Price.__setstate__ fails with OSError()" in done.stderr
 
 
 def test_a_new_key_survives_an_import_in_a_call(tmp_path):

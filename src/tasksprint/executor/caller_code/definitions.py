@@ -309,6 +309,12 @@ class _LinkedPickler(_DefinitionPickler):
         make, (*arguments, _), (attributes, slots), *others = reduced
         return make, (*arguments, value.__closure__), (attributes, {**slots, "__closure__": None}), *others
 
+    def _root_class(self, value: type, name: str) -> Any:
+        make, arguments, state, *others = super()._root_class(value, name)
+        if issubclass(value, tuple) and {"__new__", "_make"} <= state.keys():  # A named tuple may hold its instances.
+            state = by_value.Call(getitem, (by_value.Call(setattr, value, "__new__", state["__new__"][1]), state), 1)
+        return make, arguments, state, *others
+
     def _sentinel(self, value: object) -> Any:
         return sentinels.reduce(value)
 

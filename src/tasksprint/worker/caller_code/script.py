@@ -20,6 +20,7 @@ from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.worker.caller_code.early_instances import EarlyInstances
 from tasksprint.worker.caller_code.imported_script import ImportedScript, Undoing
 from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
@@ -79,6 +80,8 @@ class Script:
         # Keeps parts of incomplete copies alive, because their `__del__` could delete the script's temporary files.
         self._finalizable: list[Any] = []
         self._depth = 0  # The number of definitions that are being loaded.
+        self._memos: list[Any] = []  # Those of the unpicklers that have ended since the outermost one began.
+        self._early = EarlyInstances()
         self._lock = threading.RLock()
 
     def offer(self, table: Mapping[str, Definition]) -> None:
@@ -111,6 +114,7 @@ class Script:
                     raise
                 postponed.add((name, needed))
                 waiting += name, needed
+        self._early.repair(self.module)
         for name, lines in source.passed.items() if (source := self._source()) else ():
             if name in vars(self.module) and self._searched.get(name) is not (value := vars(self.module)[name]):
                 key, self._searched[name] = unsendable.ResolvingName(name), value
@@ -167,15 +171,19 @@ class Script:
     def _load(self, name: str) -> Any:
         unpickler = self.open(self._table[name])
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
-        parts, is_whole = {}, False
+        parts, is_whole, start, earlier = {}, False, len(self._memos), self.classes.filled(name)
         self._depth += 1
         try:
             value = unpickler.load()
             with suppress(EOFError):
                 parts = unpickler.load()
             is_whole = not self._table[name].is_partial
+            self._memos.append(unpickler.memo)
+            if (kind := self.classes.filled(name)) is not None and kind is not earlier:
+                self._early.note(kind, (each for memo in self._memos[start:] for each in memo.copy().values()))
         finally:
             self._depth -= 1
+            self._memos = self._memos if self._depth else []
             made = () if is_whole else unpickler.memo.copy().values()
             self._finalizable += (each for each in made if hasattr(type(each), "__del__"))
         if not self._is_loaded(name):

@@ -26,6 +26,11 @@ class ScriptClasses:
     def by_name(self) -> dict[str, type]:
         return {name: kind for name, (_, kind, _) in self._each.items()}
 
+    def filled(self, name: str) -> type | None:
+        """Return the class of this name if it has its attributes."""
+        version, kind, digests = self._each.get(name, (_IMPORTED, None, {}))
+        return kind if digests or version == _IMPORTED else None
+
     def adopt(self, name: str, kind: type) -> None:
         """Use a class from an import of the script, unless there is one already."""
         self._each.setdefault(name, (_IMPORTED, kind, {}))

@@ -85,7 +85,7 @@ def _may_act_when_created(kind: type) -> bool:
     found = effects.of(new.__code__)
     used: Any = (new.__globals__[each.path[0]] for each in found if each.path[0] in new.__globals__)
     has_statement = any(each.action == effects.DROPS for each in found)
-    return has_statement or _records_instances(kind) or any(map(layout.has_identity, map(type, used)))
+    return has_statement or records_instances(kind) or any(map(layout.has_identity, map(type, used)))
 
 
 class _ContentsPickler(Pickler):
@@ -182,7 +182,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         # Dropping the copy must not release a resource of the original, such as a temporary directory.
         if hasattr(kind, "__del__") and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
             raise pickle.PicklingError("the object has a finalizer")
-        if _records_instances(kind):
+        if records_instances(kind):
             raise pickle.PicklingError("loading a copy would leave a trace")
         if not issubclass(kind, by_value.NAMED) and not layout.is_of_executor(kind):
             return None
@@ -236,7 +236,7 @@ def _may_lose(kind: type) -> bool:
 
 
 @layout.once_per_class
-def _records_instances(kind: type) -> bool:
+def records_instances(kind: type) -> bool:
     """Return whether the user's code that unpickling runs changes something else, such as a counter or a registry."""
     hooks = ("__new__", "__setstate__", *(["__init__"] if layout.has_own_pickling(kind) else ()))
     for name in () if layout.library_name(kind) else hooks:
