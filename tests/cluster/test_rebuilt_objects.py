@@ -80,7 +80,22 @@ index[root] = other.edges.add((other, root))
 
 def test_two_globals_share_a_key_with_slots(tmp_path):
     module = GRAPH.replace("class Node:", "class Node:\n    __slots__ = 'edges', 'name'")
-    check(tmp_path, module, "nodes = [lab.Node(1, None)]; ranks = {nodes[0]: 1}", "[*ranks][0] is nodes[0]")
+    check(tmp_path, module, "nodes = [lab.Node(1, set())]; ranks = {nodes[0]: 1}", "[*ranks][0] is nodes[0]")
+
+
+def test_a_constant_key_with_slots_does_not_tie_two_globals_together(tmp_path):
+    (tmp_path / "lab.py").write_text(GRAPH.replace("class Node:", "class Node:\n    __slots__ = 'edges', 'name'"))
+    text = """
+        import lab, tasksprint
+        nodes = [lab.Node(1, None)]
+        visits = {nodes[0]: []}
+        def visit(): return visits[nodes[0]].append(1) or visits[nodes[0]]
+        with tasksprint.Executor(1) as ex:
+            ex.submit(visit).result()
+            nodes.append(None)
+            print(ex.submit(visit).result())
+    """
+    assert script(tmp_path, text).stdout == "[1, 1]\n"
 
 
 @pytest.mark.parametrize("result", ["hash((self.name, *self.tags))", "self.stored", "hash(self.stored)"])

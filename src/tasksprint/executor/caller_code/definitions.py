@@ -131,7 +131,7 @@ def is_shareable(value: Any) -> bool:
     """Return whether two globals that contain this object must have the same copy of it."""
     kind = type(value)
     if not has_identity(kind):
-        return hashed_cycles.is_hashed(kind)  # It has slots.
+        return hashed_cycles.is_node(value)  # It has slots.
     if issubclass(kind, by_value.NAMED):
         return not name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
     return by_value.reduce_generator(value) is NotImplemented

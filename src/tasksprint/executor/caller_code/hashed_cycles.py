@@ -27,13 +27,18 @@ _HASH_MIN = 1 << 44  # Nearly all hashes of texts are larger, and most numeric i
 def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
     """Return the `id` of each hashed instance that a pickler has met before a container in which it is a key."""
     types, found = {type(each) for _, each in memo.values()}, set[int]()
-    kinds = set(filter(is_hashed, types))
+    kinds = set(filter(_is_hashed, types))
     bases: dict[type, Any] = {it: base for it in types for base in (dict, set, frozenset) if issubclass(it, base)}
     for place, container in (each for each in memo.values() if type(each[1]) in bases) if kinds else ():
         for key in (it for it in list(bases[type(container)].__iter__(container)) if type(it) is not str):
             items = (id(each) for each in (key if type(key) is tuple else [key]) if type(each) in kinds)
             found.update(each for each in items if each in memo and memo[each][0] < place)
     return found
+
+
+def is_node(value: Any) -> bool:
+    """Return whether a hashed instance has mutable parts, so that it is more than a value."""
+    return _is_hashed(type(value)) and any(layout.has_identity(type(it)) for it in layout.fields_of(value).values())
 
 
 def reduce_key(value: Any) -> Any:
@@ -62,7 +67,7 @@ def _determine_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
 
 
 @layout.once_per_class
-def is_hashed(kind: Any) -> bool:
+def _is_hashed(kind: Any) -> bool:
     """Return whether a user's class has a hash of its own, and no code runs when an instance is copied or dropped."""
     if type(kind.__hash__) is not FunctionType or layout.library_name(kind) or kind in copyreg.dispatch_table:
         return False
