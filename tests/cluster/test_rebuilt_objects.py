@@ -134,7 +134,7 @@ import collections, dataclasses
 @dataclasses.dataclass(frozen=True)
 class Unit: name: str
 KNOWN = Unit.known = {Unit('m'): 1}
-Unit.fixed, Unit.others = frozenset(KNOWN), [it(KNOWN) for it in (set, frozenset, collections.OrderedDict)]
+Unit.fixed, Unit.others = frozenset(KNOWN), tuple(it(KNOWN) for it in (set, frozenset, collections.OrderedDict))
 """
     check(tmp_path, "", before, "[Unit('m') in it for it in (KNOWN, Unit.fixed, *Unit.others)], KNOWN is Unit.known")
 

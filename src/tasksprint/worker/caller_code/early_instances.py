@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from tasksprint.worker.pickling import layout, notices, trial_copies
+from tasksprint.worker.pickling.layout import own_dict
 
 
 class EarlyInstances:
@@ -30,10 +31,8 @@ class EarlyInstances:
             for each in instances.values() if _restores_state(kind) else ():
                 if layout.pickling_owners(type(each)) == [kind]:
                     _set_state(each)
-        holders = [each for each in holders if each is not vars(script) and not issubclass(type(each), tuple)]
-        frozen = {id(each): new for each in holders if (new := _rehashed(each)) is not each}
-        for each in [*holders, script] if frozen else ():
-            layout.replace_in(each, frozen)
+        if holders:
+            _rehash([*(each for each in holders if each is not vars(script)), script])
 
 
 def _restores_state(kind: type) -> bool:
@@ -43,27 +42,35 @@ def _restores_state(kind: type) -> bool:
 
 def _set_state(instance: Any) -> None:
     """Pass the attributes to `__setstate__`, because `pickle` has made them from the state."""
-    if state := layout.own_dict(instance).copy():
-        layout.own_dict(instance).clear()
+    if state := own_dict(instance).copy():
+        own_dict(instance).clear()
         try:
             instance.__setstate__(state.copy())
         except Exception as error:  # The call may not use this instance.
-            layout.own_dict(instance).update(state)
+            own_dict(instance).update(state)
             name = type(instance).__name__
             notices.warn(f"{name}.__setstate__ fails with {error!r} for an instance that the class holds")
 
 
-def _rehashed(value: Any) -> Any:
-    """Hash the keys of a container again, and return it. A frozenset is copied."""
-    base: Any = dict if issubclass(type(value), dict) else set if issubclass(type(value), set) else type(value)
-    if base not in (dict, set, frozenset) or all(map(layout.is_atom, keys := [*base.__iter__(value)])):
-        return value
-    with suppress(Exception):  # A hash may need a part that cannot be sent. It then fails before any change.
-        new = frozenset(keys)
-        if base is frozenset:
-            return new
-        if base is set:
-            set.__init__(value, new)
-        else:
-            layout.set_items(value, layout.fields_of(value))
-    return value
+def _rehash(objects: list[Any]) -> None:
+    """Hash the keys of all containers again. Frozensets and the tuples around them are replaced by copies."""
+    copies: dict[int, Any] = {}
+
+    def current(items: Iterable[Any]) -> list[Any]:
+        return [copies.get(id(each), each) for each in items]
+
+    # A pickle has an immutable container after its items. A hash may fail, because it needs a part that is not sent.
+    for each in objects:
+        with suppress(Exception):
+            if type(each) is frozenset and not all(map(layout.is_atom, each)):
+                copies.setdefault(id(each), frozenset(current(each)))
+            elif issubclass(type(each), tuple) and not (copies.keys().isdisjoint(map(id, each)) or own_dict(each)):
+                copies.setdefault(id(each), tuple.__new__(type(each), current(each)))
+    for each in objects:
+        with suppress(Exception):
+            if issubclass(type(each), set) and not all(map(layout.is_atom, set.__iter__(each))):
+                set.__init__(each, frozenset(current(set.__iter__(each))))
+            elif issubclass(type(each), dict) and not all(map(layout.is_atom, {*dict.keys(each)})):
+                layout.set_items(each, layout.fields_of(each))  # Making that set has shown that no hash fails.
+            if copies:
+                layout.replace_in(each, copies)
