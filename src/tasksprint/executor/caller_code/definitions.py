@@ -131,7 +131,7 @@ def is_shareable(value: Any) -> bool:
     """Return whether two globals that contain this object must have the same copy of it."""
     kind = type(value)
     if not has_identity(kind):
-        return hashed_cycles.is_node(value)  # It has slots.
+        return hashed_cycles.is_mutable_key(value)  # `has_identity` takes any hashed class with slots for a value.
     if issubclass(kind, by_value.NAMED):
         return not name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
     return by_value.reduce_generator(value) is NotImplemented

@@ -36,7 +36,7 @@ def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
     return found
 
 
-def is_node(value: Any) -> bool:
+def is_mutable_key(value: Any) -> bool:
     """Return whether a hashed instance has mutable parts, so that it is more than a value."""
     return _is_hashed(type(value)) and any(layout.has_identity(type(it)) for it in layout.fields_of(value).values())
 
@@ -45,7 +45,7 @@ def reduce_key(value: Any) -> Any:
     """Reduce one of the `early_keys`. Return NotImplemented if that is needless, or would give it a wrong hash."""
     fields, attributes = layout.fields_of(value), layout.own_dict(value)
     early = {name: each for name, each in fields.items() if _is_constant(each)}
-    if len(early) == len(fields) or not _determine_hash(early, value):
+    if len(early) == len(fields) or not _suffice_for_hash(early, value):
         return NotImplemented
     made, state = Call(object.__new__, type(value)), object.__getstate__(value)
     if first := {name: early.pop(name) for name in list(attributes) if name in early}:
@@ -57,7 +57,7 @@ def reduce_key(value: Any) -> Any:
     return getitem, (steps, 0), Call(object.__setattr__, value, "__dict__", state), None, None, is_
 
 
-def _determine_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
+def _suffice_for_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
     with suppress(Exception):
         layout.set_fields(trial := object.__new__(type(value)), fields)
         # A stored hash of a text is wrong in another process.

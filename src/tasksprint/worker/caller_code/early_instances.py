@@ -18,7 +18,7 @@ class EarlyInstances:
         self._loaded: dict[type, list[Any]] = {}  # The objects that were unpickled while each class was empty.
 
     def note(self, kind: type, loaded: Iterable[Any]) -> None:
-        """Take the objects of a class that has just been filled. In a cycle, only the first time counts."""
+        """Remember what was unpickled before a class got its attributes. A second load in a cycle is ignored."""
         if vars(kind).get("__hash__") or _restores_state(kind):
             self._loaded.setdefault(kind, list(loaded))
 
@@ -36,7 +36,7 @@ class EarlyInstances:
 
 
 def _restores_state(kind: type) -> bool:
-    """Return whether an instance needs `__setstate__`, and that does not repeat a change which the class has."""
+    """Return whether to call `__setstate__` late. That is unsafe if it might register an instance a second time."""
     return {"__getstate__", "__setstate__"} <= vars(kind).keys() and not trial_copies.records_instances(kind)
 
 
@@ -59,9 +59,8 @@ def _rehash(objects: list[Any]) -> None:
     def current(items: Iterable[Any]) -> list[Any]:
         return [copies.get(id(each), each) for each in items]
 
-    # A pickle has an immutable container after its items. A hash may fail, because it needs a part that is not sent.
-    for each in objects:
-        with suppress(Exception):
+    for each in objects:  # One pass is enough, because an immutable container is unpickled after its items.
+        with suppress(Exception):  # A key's hash may need a part that was not sent.
             if type(each) is frozenset and not all(map(layout.is_atom, each)):
                 copies.setdefault(id(each), frozenset(current(each)))
             elif issubclass(type(each), tuple) and not (copies.keys().isdisjoint(map(id, each)) or own_dict(each)):
@@ -70,7 +69,8 @@ def _rehash(objects: list[Any]) -> None:
         with suppress(Exception):
             if issubclass(type(each), set) and not all(map(layout.is_atom, set.__iter__(each))):
                 set.__init__(each, frozenset(current(set.__iter__(each))))
+            # Building a set hashes every key, so an error is raised before `set_items` empties the dict.
             elif issubclass(type(each), dict) and not all(map(layout.is_atom, {*dict.keys(each)})):
-                layout.set_items(each, layout.fields_of(each))  # Making that set has shown that no hash fails.
+                layout.set_items(each, layout.fields_of(each))
             if copies:
                 layout.replace_in(each, copies)

@@ -29,7 +29,7 @@ class Leaves:
         """`obtain` returns the object for a record, in the script's state."""
         self._own, self._own_values, self._obtain = own, own_values, obtain
         self._records, self._objects = own.records, own.objects
-        self._kept_digests: dict[int, bytes] = {}  # Of the arrays that have not got the script's values.
+        self._kept_digests: dict[int, bytes] = {}  # The digest of each array that has kept this worker's values.
 
     def update(self, number: int, old: Record | None) -> Any:
         """Return a leaf in the script's state. `old` is the version of its record that has been applied."""

@@ -41,7 +41,7 @@ class OpenFiles:
         return is_in_used_container or changes.is_written(field) or changes.may_assign(route, visibly=True)
 
     def may_lack_writes(self, number: int, own: Any) -> bool:
-        """Return whether the script may have written into a mapped file, and this worker's is not known to have that.
+        """Return whether this worker's mapped file may lack something that the script has written.
 
         The same path is no proof, because the module may reset the file in each import.
         """

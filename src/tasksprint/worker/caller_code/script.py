@@ -80,7 +80,7 @@ class Script:
         # Keeps parts of incomplete copies alive, because their `__del__` could delete the script's temporary files.
         self._finalizable: list[Any] = []
         self._depth = 0  # The number of definitions that are being loaded.
-        self._memos: list[Any] = []  # Those of the unpicklers that have ended since the outermost one began.
+        self._memos: list[Any] = []  # The unpicklers' memos, which are kept until the outermost definition is loaded.
         self._early = EarlyInstances()
         self._lock = threading.RLock()
 
