@@ -53,9 +53,11 @@ class Subject:
     has_resource: bool = False  # Whether one of those can be closed, as a connection can.
     has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
     has_old_lender: bool = False  # Whether it has a part of a global that was pickled for an earlier call.
+    is_relinked: bool = False  # Whether only its lenders have changed.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
+    borrowed: dict[int, Any] = field(default_factory=dict)  # The references to other globals, by position.
     mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
@@ -277,6 +279,8 @@ class _LinkedPickler(_DefinitionPickler):
         listed = {place: part for place, part in parts.values() if part is not value}
         if copies := [each for key, each in self._subject.mapped.items() if key in self._subject.regions]:
             listed[shared_memory.WATCHED] = copies
+        if self._subject.borrowed:
+            listed[script.BORROWED] = self._subject.borrowed
         if listed:
             super().dump(listed)
 

@@ -2,7 +2,8 @@
 
 Each object is sent only once. If a module owns it, a definition refers to the module's object. If an
 earlier definition has it, that one is its *lender*, and a later definition refers to the lender's copy. The two are
-then loaded together. `worker.caller_code.script` loads the table in the worker process.
+then loaded together. If only the lender changes, the roles are reversed: the borrower is *relinked*, which means that
+it gets a new definition, but a worker keeps its copy. `worker.caller_code.script` loads the table in the worker.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import time
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from types import FunctionType
 from typing import Any
@@ -68,6 +69,8 @@ class _Global:
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
+    borrowed: dict[int, int] | None = None  # Like `parts`, for those of its lenders. None if it cannot be relinked.
+    is_outdated: bool = False  # Whether a borrower has seen it change, and may have taken over its parts.
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
     has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
@@ -77,6 +80,12 @@ class _Global:
     loss: str | None = None  # The path to some state that its pickle leaves out.
     state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
+
+    def has_places_of(self, earlier: _Global) -> bool:
+        """Return whether the positions of its parts are also valid for a copy of an earlier definition."""
+        if self.borrowed is None or earlier.borrowed is None:
+            return False
+        return (self.parts | self.borrowed).items() <= (earlier.parts | earlier.borrowed).items()
 
 
 @dataclass(slots=True)
@@ -258,8 +267,8 @@ class ScriptGlobals:
 
     # --- One global ---
 
-    def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> _Global:
-        """Return the definition of a global, creating a new one if the value has changed."""
+    def _check(self, name: str, checked: Checked, *, is_optional: bool = False, may_change: bool = True) -> _Global:
+        """Return the definition of a global. If the value has changed, create a new one or else raise `_Changed`."""
         value, known = _value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
@@ -275,18 +284,29 @@ class ScriptGlobals:
                 checked[name] = known
                 return known
             seal = seals.seal(name, value, known.checks if known else 0)
-            found = checked[name] = self._current(self._subject(name, value), known, checked, is_optional=is_optional)
+            subject = self._subject(name, value)
+            found = self._current(subject, known, checked, is_optional=is_optional, may_change=may_change)
         except pickle.PicklingError as error:  # No part of it can be pickled.
             references = self._snapshots.link(name, {id(value): value}, value)  # A worker's module may have it.
             made = self._subject(name, value).linked(references, {}) if references else self._by_name(name, value)
             made = made or _placeholder(str(error))
             is_same = known is not None and (known.identity, known.digest) == (id(value), made.digest())
-            found = checked[name] = known if known and is_same else self._new(value, made, is_partial=True)
+            found = known if known and is_same else self._new(value, made, is_partial=True)
             found.generation = self._snapshots.generation if references else 0
         finally:
             self._in_progress.discard(name)
         found.identity, found.seal, found.checks = id(value), seal, found.checks + 1
-        return self._replace(name, found)
+        checked[name] = self._replace(name, found)
+        return found
+
+    def _unchanged(self, name: str, checked: Checked) -> _Global | None:
+        """Return the definition of a global, or None if workers would have to replace their copies."""
+        if name not in checked and not (known := self._globals[name]).is_outdated:
+            with suppress(_Changed):
+                if id(_value_of(name)) == known.identity:
+                    return self._check(name, checked, may_change=False)
+            known.is_outdated = True
+        return checked.get(name)
 
     def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
         digest = made.digest()
@@ -315,7 +335,9 @@ class ScriptGlobals:
             version = self._class_versions[name][1]
         return Subject(name, value, self._owner, version, self._globals.get(name, _DELETED).is_partial)
 
-    def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
+    def _current(
+        self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool, may_change: bool
+    ) -> _Global:
         began_s = time.thread_time()
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
@@ -333,10 +355,20 @@ class ScriptGlobals:
         if known and is_same and self._still_borrows(known, checked):
             self._warn_of_cost(name, spent_s)
             return known
-        found = self._new(value, made, is_partial=subject.is_partial)
-        self._snapshots.sent_globals.add(name)
+        subject.is_relinked = bool(known and is_same and known.borrowed is not None)
+        if not (may_change or subject.is_relinked):
+            raise _Changed
+        found = self._define(subject, made, checked)
+        if known and subject.is_relinked and found.has_places_of(known):
+            found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
         if self._initialized.get(name, value) is not value:
             self._initialized[name], found.version = _ABSENT, found.version + script.REBOUND
+        return found
+
+    def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
+        name, value = subject.name, subject.value
+        found = self._new(value, made, is_partial=subject.is_partial)
+        self._snapshots.sent_globals.add(name)
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
             found.needs_import = True
@@ -348,6 +380,8 @@ class ScriptGlobals:
         if is_failing and not (found.generation or found.class_ref) and (by_name := self._by_name(name, value)):
             found = _Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
+        if found.is_partial or found.is_doubtful:  # If it became a lender, other globals could fail with it.
+            found.borrowed = None
         found.pickled = travelling(found.pickled, self._owner)
         return found
 
@@ -363,9 +397,9 @@ class ScriptGlobals:
                 return False
             # A lender that lies wholly inside this global is unchanged too.
             is_inside = lender.identity in known.shared and not lender.lenders and self._globals[name] is lender
-            if (checked.get(name) or (lender if is_inside else self._check(name, checked))) is not lender:
+            if (checked.get(name) or (lender if is_inside else self._unchanged(name, checked))) is not lender:
                 return False
-        return True
+        return not any(each.is_outdated for each in (known, *known.lenders.values()))
 
     def _link(self, subject: Subject, found: _Global, checked: Checked) -> None:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
@@ -378,13 +412,16 @@ class ScriptGlobals:
         for key in subject.find_lazy(self._snapshots.script) - references.keys():  # They are neither lent nor borrowed.
             wanted.pop(key, None)
             parts.pop(key, None)
-        if id(value) not in references and wanted.keys() - references.keys():
-            references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
+        if id(value) not in references and (missing := wanted.keys() - references.keys()):
+            self._check_lenders(subject, missing, missing - parts.keys(), checked)
+            references |= self._borrow(subject, missing, found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
         is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
+        borrowed = {key: place for key, (place, _) in parts.items() if type(references.get(key)) is tuple}
         if references or is_special or definitions.has_inner(own, value):
+            subject.borrowed = {place: references[key] for key, place in borrowed.items()}
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
@@ -392,6 +429,7 @@ class ScriptGlobals:
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
+            found.borrowed = borrowed if references.keys() <= parts.keys() else None  # A view needs its base's lender.
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
         # So may a wrapper of the script's function, such as `toolz.curry` or a Celery task, if its pickle lacks that.
@@ -414,19 +452,28 @@ class ScriptGlobals:
         if again != found.digest and again != subject.fingerprint().digest():
             found.steady = (digest, parts) if (digest := _steady_digest(subject.value)) else None
 
-    def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
-        """Return references to those of the wanted objects that other globals have."""
+    def _check_lenders(self, subject: Subject, wanted: set[int], bases: set[int], checked: Checked) -> None:
+        """Check the globals that may lend the wanted objects. One that has changed is needed only for a view's base."""
+        for name, other in self._globals.copy().items():
+            if name in self._in_progress or name in checked:
+                continue
+            borrowed = {} if subject.is_relinked else other.borrowed or {}  # It may have to take these over.
+            if not other.parts.keys().isdisjoint(bases) and _value_of(name) is not _ABSENT:
+                self._check(name, checked)
+            elif not (other.parts.keys().isdisjoint(wanted) and borrowed.keys().isdisjoint(wanted)):
+                self._unchanged(name, checked)
         # A global that lies inside this one comes first. It then stays loaded when only this one changes.
-        for name in _inner_candidates(subject, wanted, self._snapshots.script):
+        for name in () if subject.is_relinked else _inner_candidates(subject, wanted, self._snapshots.script):
             if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
                 self._check(name, checked)
+
+    def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
+        """Return references to those of the wanted objects that other globals have."""
         references, independent = dict[int, Any](), set[_Global]()
-        for name, other in self._globals.copy().items():
-            if name in self._in_progress or _value_of(name) is _ABSENT or other.parts.keys().isdisjoint(wanted):
+        for name, lender in checked.items():
+            if lender.parts.keys().isdisjoint(wanted) or _borrows(lender, subject.name, independent):
                 continue
-            lender = checked.get(name) or self._check(name, checked)
-            if _borrows(lender, subject.name, independent) or not (keys := wanted & lender.parts.keys()):
-                continue
+            keys = wanted & lender.parts.keys()
             # An `id` may have been reused, so make sure that the lender has these very objects.
             if keys != {id(_value_of(name))} and lender not in self._new_parts and not lender.steady:
                 again = self._subject(name, _value_of(name))
@@ -484,6 +531,10 @@ class ScriptGlobals:
             self._globals[name] = found
             self._tables.clear()
         return found
+
+
+class _Changed(Exception):
+    """A global that is only being tested needs a new copy."""
 
 
 class _TooLarge(Exception):

@@ -36,6 +36,8 @@ FALLBACK_BYTES = 1 << 20
 NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
+RELINKED = b" relinked "  # In a digest, it follows that of an earlier definition which only had other lenders.
+BORROWED = -3  # Among the parts of a global, the key of the references to its lenders. Release 0.4 ignores it.
 
 
 class Definition(NamedTuple):
@@ -68,6 +70,7 @@ class Script:
         self._open_input, self._module_object = open_input, module_object
         self._table: Mapping[str, Definition] = {}
         self._loaded: dict[str, tuple[bytes, Any]] = {}  # The globals loaded so far: name → (digest, value).
+        self._outdated: dict[str, tuple[bytes, Any]] = {}  # The same for those that must be loaded again.
         self._parts: dict[str, dict[int, Any]] = {}  # The objects in each global that others may refer to.
         self._borrowers: dict[str, set[str]] = {}  # For each global, those that refer to it or to its parts.
         self.classes = classes
@@ -92,7 +95,8 @@ class Script:
         self._table = table
         outdated = [name for name in table if name in self._loaded and not self._is_loaded(name)]
         for name in outdated:
-            self._loaded.pop(name, None)
+            if name in self._loaded:
+                self._outdated[name] = self._loaded.pop(name)
             outdated += self._borrowers.pop(name, ())
 
     def update(self, names: Iterable[str]) -> None:
@@ -105,6 +109,7 @@ class Script:
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
                 vars(self.module).pop(name, None)
+                self._outdated.pop(name, None)
                 continue
             try:
                 self._load_whole(name)
@@ -186,10 +191,21 @@ class Script:
             self._memos = self._memos if self._depth else []
             made = () if is_whole else unpickler.memo.copy().values()
             self._finalizable += (each for each in made if hasattr(type(each), "__del__"))
-        if not self._is_loaded(name):
+        references = parts.pop(BORROWED, {}).items()
+        borrowed = {here: self._parts.get(lender, {}).get(there) for here, (lender, _, there) in references}
+        if not self._is_loaded(name) and not self._keep(name, borrowed):
             self.watched.watch(name, parts.pop(WATCHED, ()))
-            self._parts[name] = parts
+            self._parts[name] = parts | borrowed | {-1: value}
         return self.define(name, value)
+
+    def _keep(self, name: str, borrowed: dict[int, Any]) -> bool:
+        """Keep the old copy of a relinked global if it has the very objects that the new one has borrowed."""
+        (earlier, value), digest = self._outdated.get(name, (b"", None)), self._table[name].digest
+        parts = self._parts.get(name, {})
+        is_same = copy_version(earlier) == copy_version(digest) and parts.get(-1) is value
+        if is_same and all(each is parts.get(place, value) for place, each in borrowed.items()):
+            self._loaded[name] = digest, value
+        return self._is_loaded(name)
 
     def _source(self) -> Source | None:
         return Source(*self.value(SOURCE)) if SOURCE in self._table else None
@@ -247,6 +263,7 @@ class Script:
 
         Globals that refer to each other in a cycle are unpickled twice. In that case, the first value is kept.
         """
+        self._outdated.pop(name, None)
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
             if "." not in name:  # Otherwise it is an attribute of a class.
@@ -278,6 +295,11 @@ class Script:
         if value.__qualname__ not in self._fallbacks:
             self._fallbacks[value.__qualname__] = by_value.small_pickle(value, FALLBACK_BYTES)
         return self._fallbacks[value.__qualname__]
+
+
+def copy_version(digest: bytes) -> bytes:
+    """Return the part of a definition's digest that stays the same when its global is relinked."""
+    return digest.partition(RELINKED)[0]
 
 
 def _placeholders(value: Any) -> Iterator[Unsendable]:

@@ -1,0 +1,83 @@
+"""Generated scripts whose globals share parts, and change between calls.
+
+The script is the oracle for what a call sees. Each call also marks the objects that it reaches, and as in a process
+pool, those marks must stay in every global that the script has not changed.
+"""
+
+import pytest
+from tests.cluster.running import script
+from tests.sampling import sampled
+
+SCRIPT = """
+import collections, itertools, random, tasksprint, types
+
+class Plain: pass
+class Slotted: __slots__ = "fields"
+
+def fields(part):
+    return part if isinstance(part, dict) else part[0] if isinstance(part, list | tuple) else part.fields
+
+def make(inner):
+    own = dict(number=next(numbers), inner=inner, marks=0)
+    kind = chance.choice([dict, collections.OrderedDict, list, tuple, Plain, Slotted, types.SimpleNamespace])
+    if issubclass(kind, dict | list | tuple):
+        return kind(own if issubclass(kind, dict) else [own])
+    made = kind()
+    made.fields = own
+    return made
+
+def reach(*roots):
+    found = {{}}
+    for each in (waiting := list(map(fields, roots))):
+        if id(each) not in found:
+            found[id(each)] = each
+            waiting += map(fields, each["inner"])
+    return list(found.values())
+
+def shape(*roots):  # A part that has been copied twice is listed twice.
+    return [(each["number"], [fields(it)["number"] for it in each["inner"]]) for each in reach(*roots)]
+
+def visit(*roots):
+    for each in reach(*roots):
+        each["marks"] += 1
+    return shape(*roots), [[each["marks"] for each in reach(root)] for root in roots]
+
+def run(names, pool, marks):
+    for _ in range(8):
+        pool.append(make(chance.sample(pool, min(len(pool), chance.randrange(3)))))
+    space.update((name, make(chance.sample(pool, 2)) if chance.random() < 0.7 else pool.pop()) for name in names)
+    if chance.random() < 0.5:  # Globals that a function names are sent ahead of those which contain them.
+        exec(f"def uses(): return {{', '.join(names)}}", space)
+    for step in range(25):
+        before = {{name: shape(space[name]) for name in names}}
+        name, action = chance.choice(names), chance.random()
+        if action < 0.1:
+            space[name] = make(chance.sample(pool, 2))
+        elif action < 0.2:
+            fields(space[name])["inner"][:1] = [chance.choice([*pool, *map(space.get, names)])]
+        elif action < 0.45:
+            fields(space[name] if action < 0.4 else chance.choice(pool))["number"] = next(numbers)
+        else:
+            used = chance.sample(names, chance.randint(1, len(names)))
+            seen, counts = ex.submit(eval(f"lambda: visit({{', '.join(used)}})", space)).result()
+            if seen != shape(*map(space.get, used)):
+                return f"step {{step}}: {{used}} differ from the script's"
+            for name, now in zip(used, counts) if {workers} == 1 else ():
+                if any(new <= old for new, old in zip(now, marks.get(name, ()))):
+                    return f"step {{step}}: {{name}} has lost its marks"
+                marks[name] = now
+        marks = {{name: each for name, each in marks.items() if shape(space[name]) == before[name]}}
+
+space, numbers = globals(), itertools.count()
+with tasksprint.Executor({workers}) as ex:
+    for seed in range({first}, {first} + 40):
+        chance = random.Random(seed)
+        print(run([f"g{{seed}}_{{at}}" for at in range(chance.randint(2, 5))], [], {{}}) or "right")
+"""
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("first", sampled(range(0, 400, 40), 1))
+def test_an_unchanged_global_keeps_what_calls_have_stored(tmp_path, first, workers):
+    done = script(tmp_path, SCRIPT.format(first=first, workers=workers))
+    assert (done.stdout.splitlines(), done.stderr) == (["right"] * 40, "")
