@@ -128,6 +128,18 @@ MODEL.size, SCALE.size = 10, 5
     check(tmp_path, "", before, "MODEL.size")
 
 
+def test_loading_a_global_may_use_one_with_which_it_shares_a_part(tmp_path):
+    before = """
+class Model:
+    def __setstate__(self, state): vars(self).update(state, size=size())
+def size(): return OPTIONS['size']
+MODEL = Model()
+MODEL.size, MODEL.layers = 2, []
+OPTIONS = {'size': 2, 'layers': MODEL.layers}
+"""
+    check(tmp_path, "", before, "MODEL.size, MODEL.layers is OPTIONS['layers']")
+
+
 def test_a_class_may_have_its_own_instances_as_keys(tmp_path):
     before = """
 import collections, dataclasses

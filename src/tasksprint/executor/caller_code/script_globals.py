@@ -24,11 +24,9 @@ from typing import Any
 import xxhash
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import compiled_arguments, definitions, script_source, seals
+from tasksprint.executor.caller_code import compiled_arguments, definitions, lenders, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
-from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
-from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -405,6 +403,8 @@ class ScriptGlobals:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
+        kinds = {type(part) for _, part in parts.values()}
+        subject.used_in_loading = lenders.used_in_loading(kinds)
         bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part, parts)}
         wanted = {key: part for key, (_, part) in parts.items()} | bases
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
@@ -429,7 +429,9 @@ class ScriptGlobals:
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
-            found.borrowed = borrowed if references.keys() <= parts.keys() else None  # A view needs its base's lender.
+            # A view needs the lender of its base. A registry would get the copy that a worker loads only to compare.
+            needs_lender = references.keys() - parts.keys() or found.lenders.keys() & subject.used_in_loading
+            found.borrowed = None if needs_lender or any(map(trial_copies.records_instances, kinds)) else borrowed
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
         # So may a wrapper of the script's function, such as `toolz.curry` or a Celery task, if its pickle lacks that.
@@ -439,7 +441,7 @@ class ScriptGlobals:
         )
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
-        if any(map(trial_copies.has_lazy_dict, {type(part) for _, part in parts.values()})):
+        if any(map(trial_copies.has_lazy_dict, kinds)):
             found.inspected = self._subject(subject.name, value).fingerprint().digest()
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
 
@@ -462,9 +464,9 @@ class ScriptGlobals:
                 self._check(name, checked)
             elif not (other.parts.keys().isdisjoint(wanted) and borrowed.keys().isdisjoint(wanted)):
                 self._unchanged(name, checked)
-        # A global that lies inside this one comes first. It then stays loaded when only this one changes.
-        for name in () if subject.is_relinked else _inner_candidates(subject, wanted, self._snapshots.script):
-            if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
+        inner = [] if subject.is_relinked else lenders.inside(subject, wanted, self._snapshots.script)
+        for name in [*inner, *subject.used_in_loading]:
+            if name not in checked and name not in self._in_progress:
                 self._check(name, checked)
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
@@ -574,23 +576,6 @@ def _value_of(name: str) -> Any:
 def _is_generated(value: Any) -> bool:
     is_class = issubclass(type(value), type) and name_in(sys.modules["__main__"], value)
     return bool(is_class) and by_value.is_generated(value)
-
-
-def _inner_candidates(subject: Subject, wanted: set[int], code: ScriptCode) -> list[str]:
-    """Return the wanted globals that the script's functions use, and the data attributes of a class."""
-    names = [name for name, value in _namespace().copy().items() if id(value) in wanted and value is not subject.value]
-    functions = functions_of(sys.modules["__main__"]) if names else ()
-    names = sorted({name for each in functions for name in bytecode.globals_used(each)}.intersection(names))
-    if issubclass(type(subject.value), type):
-        data = (key for key in code.data_of(subject.value) if _is_data(vars(subject.value)[key], subject.value))
-        names += [f"{subject.name}.{key}" for key in data]
-    return names
-
-
-def _is_data(attribute: Any, holder: type) -> bool:
-    if type(attribute) is FunctionType:  # A closure that was made elsewhere may hold the parts of other globals.
-        return bool(attribute.__closure__) and not attribute.__qualname__.startswith(f"{holder.__qualname__}.")
-    return not hasattr(type(attribute), "__get__")
 
 
 def _borrows(found: _Global, name: str, independent: set[_Global]) -> bool:
