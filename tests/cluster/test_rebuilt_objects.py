@@ -3,6 +3,7 @@
 import pytest
 from tests.cluster.running import script
 
+from tasksprint.executor.caller_code.hashed_cycles import PARTS_MAX
 from tasksprint.worker.caller_code.module_state import DEPTH_MAX
 from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
 
@@ -65,7 +66,9 @@ def test_the_keys_in_a_cycle_have_their_hashes(tmp_path, kind, size):
     check(tmp_path, GRAPH, f"lab.ring({size}, {kind})", call)
 
 
-@pytest.mark.parametrize("name", ["1", "uuid.uuid4()", "(pathlib.Path(), frozenset('ab'))"])
+@pytest.mark.parametrize(
+    "name", ["1", "2**50", "(uuid.uuid4(), pathlib.Path(), frozenset('ab'), lab.Node(3, []))", f"(0,) * {PARTS_MAX}"]
+)
 @pytest.mark.parametrize("slots", ["", "__slots__ = 'edges', 'name'"])
 def test_a_global_may_be_a_key_in_its_own_part(tmp_path, name, slots):
     before = f"""
@@ -98,15 +101,24 @@ def test_a_constant_key_with_slots_does_not_tie_two_globals_together(tmp_path):
     assert script(tmp_path, text).stdout == "[1, 1]\n"
 
 
-@pytest.mark.parametrize("result", ["hash((self.name, *self.tags))", "self.stored", "hash(self.stored)"])
-def test_a_key_fails_to_load_instead_of_getting_a_wrong_hash(tmp_path, result):
+@pytest.mark.parametrize(
+    ("result", "method", "setup"),
+    [
+        ("hash((self.name, *self.tags))", "pass", f"root.tags = [2] * {PARTS_MAX + 1}"),
+        ("self.stored ^ 1", "pass", "root.stored = hash(root.name)"),
+        ("self.stored ^ 1", "self.stored = hash((self.name, 1))", "root.prepare()"),
+    ],
+)
+def test_a_key_fails_to_load_instead_of_getting_a_wrong_hash(tmp_path, result, method, setup):
     text = f"""
         import tasksprint
         class Node:
             tags = ()
             def __hash__(self): return {result}
+            def prepare(self): {method}
         root = Node()
-        root.name, root.tags, root.stored = 1, [2], hash("name")
+        root.name = "name"
+        {setup}
         root.edges = {{root}}
         print(tasksprint.Executor(1).submit(lambda: root in root.edges).exception())
     """

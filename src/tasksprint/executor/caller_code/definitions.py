@@ -81,16 +81,16 @@ class Subject:
     def linked(self, references: Mapping[int, Any], parts: Parts) -> Pickled:
         """Return the pickle that is sent. Remove from `parts` those that existed only while the value was pickled."""
         self.references, self.parts = references, parts
-        self.early_keys = hashed_cycles.early_keys(self.memo.copy()) if parts else set()
         return self._pickled(_LinkedPickler)
 
     def shareable_parts(self) -> Parts:
-        """Return the objects in the latest pickle whose identity matters."""
+        """Return the objects in the latest pickle whose identity matters, and set `early_keys`."""
         value = self.value
         items = [*value, *value.values()] if type(value) is dict else value if type(value) in (list, set) else None
         if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
             return {id(value): (0, value)}
-        return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
+        self.early_keys = hashed_cycles.early_keys(memo := self.memo.copy())
+        return {key: entry for key, entry in memo.items() if is_shareable(entry[1])}
 
     def bases_of(self, part: Any, parts: Parts) -> list[Any]:
         """Return the arrays of which a part can be sent as a view: its root, and an array that covers all of that."""
@@ -272,6 +272,7 @@ class _LinkedPickler(_DefinitionPickler):
         if references := self._subject.references:  # This is slow, because the pickler then asks about each object.
             self.persistent_id = lambda each: references.get(id(each))
         self._subject.mapped = {}  # `_overridden` adds again only those parts that are copied instead of shared.
+        self._late = set(self._subject.early_keys)
         super().dump(value)
         parts = self._subject.parts
         memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}
@@ -293,8 +294,10 @@ class _LinkedPickler(_DefinitionPickler):
             make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
             return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
         subject = self._subject
-        if id(value) in subject.early_keys and (key := hashed_cycles.reduce_key(value)) is not NotImplemented:
-            return key
+        if id(value) in subject.early_keys:
+            subject.early_keys.remove(id(value))  # An array of objects may lead back to it unnoticed.
+            if (key := hashed_cycles.reduce_key(value, self._late)) is not NotImplemented:
+                return key
         if (table := _reduce_table(value, is_copied=subject.has_old_lender)) is not NotImplemented:
             return table
         # Stored calls and cached results must not depend on a file that may change or disappear.

@@ -7,21 +7,21 @@ is therefore created with the attributes that cannot lead back to it, which are 
 from __future__ import annotations
 
 import copyreg
-from collections.abc import Mapping
+import gc
+import sys
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from datetime import date
 from enum import Enum
-from numbers import Number
 from operator import getitem, is_
-from pathlib import PurePath
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any
-from uuid import UUID
 
-from tasksprint.worker.pickling import blobs, layout
+from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.worker.pickling import blobs, bytecode, effects, layout
 from tasksprint.worker.pickling.by_value import Call
 
-_HASH_MIN = 1 << 44  # Nearly all hashes of texts are larger, and most numeric ids are smaller.
+PARTS_MAX = 1_000  # An attribute that has more parts is assumed to lead back to its object.
+HASH_MIN = 1 << 32  # The hash of a text is practically never smaller.
 
 
 def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
@@ -41,11 +41,14 @@ def is_mutable_key(value: Any) -> bool:
     return _is_hashed(type(value)) and any(layout.has_identity(type(it)) for it in layout.fields_of(value).values())
 
 
-def reduce_key(value: Any) -> Any:
-    """Reduce one of the `early_keys`. Return NotImplemented if that is needless, or would give it a wrong hash."""
+def reduce_key(value: Any, late: set[int]) -> Any:
+    """Reduce one of the `early_keys`. Return NotImplemented if that is needless, or would give it a wrong hash.
+
+    `late` has the `id` of each key, and collects those of the attributes that may lead to one.
+    """
     fields, attributes = layout.fields_of(value), layout.own_dict(value)
-    early = {name: each for name, each in fields.items() if _is_constant(each)}
-    if len(early) == len(fields) or not _suffice_for_hash(early, value):
+    early = {name: each for name, each in fields.items() if type(each) in blobs.SIMPLE or not _may_reach(late, each)}
+    if len(early) == len(fields) or _may_store_hash(type(value), early.values()) or not _suffice_for_hash(early, value):
         return NotImplemented
     made, state = Call(object.__new__, type(value)), object.__getstate__(value)
     if first := {name: early.pop(name) for name in list(attributes) if name in early}:
@@ -60,9 +63,7 @@ def reduce_key(value: Any) -> Any:
 def _suffice_for_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
     with suppress(Exception):
         layout.set_fields(trial := object.__new__(type(value)), fields)
-        # A stored hash of a text is wrong in another process.
-        stored = [each for each in fields.values() if type(each) is int and abs(each) >= _HASH_MIN]
-        return hash(trial) == hash(value) and hash(value) not in [*stored, *map(hash, stored)]
+        return hash(trial) == hash(value)
     return False
 
 
@@ -74,9 +75,32 @@ def _is_hashed(kind: Any) -> bool:
     return kind.__new__ is object.__new__ and not (layout.has_own_pickling(kind) or hasattr(kind, "__del__"))
 
 
-def _is_constant(value: Any) -> bool:
-    if (kind := type(value)) in (tuple, frozenset):
-        return all(map(_is_constant, value))
-    if kind in blobs.SIMPLE or issubclass(kind, Enum):
-        return True
-    return bool(layout.library_name(kind)) and issubclass(kind, Number | PurePath | UUID | date)
+def _may_reach(late: set[int], value: Any) -> bool:
+    waiting, seen = [value], set[int]()
+    for each in waiting:
+        if id(each) not in late and id(each) not in seen and not issubclass(type(each), type | ModuleType | Enum):
+            seen.add(id(each))
+            waiting += (parts := gc.get_referents(each))
+            if len(parts) > PARTS_MAX:  # Many keys may hold it.
+                late.add(id(each))
+        if id(each) in late or len(waiting) > PARTS_MAX + 1:
+            late.add(id(value))
+            return True
+    return False
+
+
+def _may_store_hash(kind: type, values: Collection[Any]) -> bool:
+    """Return whether one of an instance's values may be the hash of a text, which is wrong in another process."""
+    if not (large := {each for each in values if type(each) is int and abs(each) >= HASH_MIN}):
+        return False
+    return _keeps_hashes(kind) or any(hash(each) in large for each in values if type(each) in (str, bytes))
+
+
+@layout.once_per_class
+def _keeps_hashes(kind: type) -> bool:
+    """Return whether the modules of a class call `hash` for more than the result of `__hash__` or `__eq__`."""
+    modules = {sys.modules.get(each.__module__) for each in kind.__mro__ if not layout.library_name(each)}
+    for code in (each.__code__ for module in modules if module for each in functions_of(module)):
+        if bytecode.uses_hash(code) and not (code.co_name in ("__hash__", "__eq__") and effects.only_reads(code)):
+            return True
+    return False

@@ -11,13 +11,13 @@ choice follows release 0.4 wherever that can be right:
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import CodeType
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import owners
 from tasksprint.worker.caller_code.possible_changes import PossibleChanges
 from tasksprint.worker.caller_code.statements import Link, links
-from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling import bytecode, layout
+from tasksprint.worker.pickling.effects import only_reads
 from tasksprint.worker.pickling.layout import Route
 
 
@@ -51,12 +51,7 @@ class HashedData:
     def _is_looked_up(self, top: Route) -> bool:
         """Return whether a function or method uses both a global and `hash`, and changes nothing."""
         users, kind = self._users, type(layout.global_at(str(top[0]), str(top[1])))
-        hashing = [it for it in users.functions_with("hash") if bytecode.uses_hash(it.code) and _only_reads(it.code)]
+        hashing = [it for it in users.functions_with("hash") if bytecode.uses_hash(it.code) and only_reads(it.code)]
         callers = {it.code for each in hashing for it in (each, *users.functions(owners.route_to(each)))}
-        is_looked_up = any(each.code in callers and _only_reads(each.code) for each in users.functions(top))
+        is_looked_up = any(each.code in callers and only_reads(each.code) for each in users.functions(top))
         return is_looked_up or any(each.code.co_qualname.startswith(f"{kind.__qualname__}.") for each in hashing)
-
-
-def _only_reads(function: CodeType) -> bool:
-    stores = (each for each in effects.of(function) if each.action == effects.ASSIGNS and each.path[1:])
-    return not any(stores) and all(each.action != effects.DROPS for each in effects.of(function))

@@ -72,6 +72,11 @@ def local_variables(code: CodeType) -> frozenset[str]:
     return frozenset([*code.co_varnames, *code.co_cellvars, *code.co_freevars])
 
 
+def only_reads(function: CodeType) -> bool:
+    """Return whether a function assigns no attribute or item, and uses the result of each of its calls."""
+    return not any(each.action == DROPS or (each.action == ASSIGNS and each.path[1:]) for each in of(function))
+
+
 def of(code: CodeType, package: str = "") -> list[Effect]:
     """Return what code does with its variables, in order. This leaves out the functions and classes in it.
 
