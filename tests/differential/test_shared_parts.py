@@ -9,7 +9,7 @@ from tests.cluster.running import script
 from tests.sampling import sampled
 
 SCRIPT = """
-import collections, itertools, random, tasksprint, types
+import collections, io, itertools, random, tasksprint, threading, types
 
 class Plain: pass
 class Slotted: __slots__ = "fields"
@@ -19,6 +19,7 @@ def fields(part):
 
 def make(inner):
     own = dict(number=next(numbers), inner=inner, marks=0)
+    own["extra"] = chance.choice([int, int, io.StringIO, threading.Lock])()
     kind = chance.choice([dict, collections.OrderedDict, list, tuple, Plain, Slotted, types.SimpleNamespace])
     if issubclass(kind, dict | list | tuple):
         return kind(own if issubclass(kind, dict) else [own])

@@ -25,6 +25,7 @@ from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
+    fields_of,
     follow,
     global_at,
     has_identity,
@@ -58,7 +59,7 @@ class Subject:
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
-    borrowed: dict[int, Any] = field(default_factory=dict)  # The references to other globals, by position.
+    borrowed: dict[str, dict[int, int]] = field(default_factory=dict)  # See `script.BORROWED`.
     mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
@@ -273,6 +274,7 @@ class _LinkedPickler(_DefinitionPickler):
             self.persistent_id = lambda each: references.get(id(each))
         self._subject.mapped = {}  # `_overridden` adds again only those parts that are copied instead of shared.
         self._late = set(self._subject.early_keys)
+        self._empty_cells = set[int]()
         super().dump(value)
         parts = self._subject.parts
         memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}
@@ -288,6 +290,8 @@ class _LinkedPickler(_DefinitionPickler):
 
     def reducer_override(self, value: Any) -> Any:
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
+            if id(value) in self._empty_cells:
+                return internals._make_empty_cell, ()
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
         if is_own_dict(value):  # Loading the state restores the link. `is_` is a state setter that does nothing.
@@ -315,7 +319,14 @@ class _LinkedPickler(_DefinitionPickler):
         if reduced is NotImplemented or reduced[0] is not internals._make_function or not value.__closure__:
             return reduced
         make, (*arguments, _), (attributes, slots), *others = reduced
-        return make, (*arguments, value.__closure__), (attributes, {**slots, "__closure__": None}), *others
+        subject, state = self._subject, (attributes, {**slots, "__closure__": None})
+        if value is not subject.value or subject.is_partial or not subject.borrowed:
+            return make, (*arguments, value.__closure__), state, *others
+        # A lender may hold this function, as a registry does. So the function is defined before its cells are filled.
+        cells = [each for each in value.__closure__ if id(each) not in subject.references and fields_of(each)]
+        self._empty_cells.update(map(id, cells))
+        steps = [*(by_value.Call(script.fill_cell, each, [each.cell_contents]) for each in cells), state]
+        return make, (*arguments, value.__closure__), by_value.Call(getitem, steps, -1), *others
 
     def _root_class(self, value: type, name: str) -> Any:
         make, arguments, state, *others = super()._root_class(value, name)
@@ -334,4 +345,6 @@ class _LinkedPickler(_DefinitionPickler):
         subject = self._subject
         if reference := subject.references.get(id(attribute)):
             return repr(reference).encode()
-        return Subject("", attribute, subject.owner, is_partial=subject.is_partial).fingerprint().digest()
+        digest = (inner := Subject("", attribute, subject.owner, is_partial=subject.is_partial)).fingerprint().digest()
+        references = map(subject.references.get, inner.memo.copy() if subject.borrowed else ())
+        return digest + b"".join(sorted({each[1] for each in references if type(each) is tuple}))  # Lenders' versions.

@@ -26,6 +26,7 @@ import xxhash
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code import compiled_arguments, definitions, lenders, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
+from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
@@ -34,6 +35,7 @@ from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
+from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -46,7 +48,6 @@ STEADY_BYTES = 4 << 20  # A larger pickle is not made again just to see whether 
 SLOW_CHECK_S, WASTED_S = 0.005, 2.0
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])
 _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
-_ABSENT: Any = object()
 
 
 @dataclass(slots=True, eq=False)
@@ -113,7 +114,7 @@ class ScriptGlobals:
         self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
         self._set_by_initializer: set[str] = set()
         self._replaced_by_initializer: set[str] = set()  # Those of them that it assigns without reading them first.
-        self._initialized: dict[str, Any] = {}  # The globals that it gets. Each is _ABSENT once it has been rebound.
+        self._initialized: dict[str, Any] = {}  # The globals that it gets. Each is MISSING once it has been rebound.
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
@@ -143,8 +144,8 @@ class ScriptGlobals:
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
-                self._initialized = {name: _value_of(name) for name in needed}
-                self._replaced_by_initializer = effects.globals_replaced(map(_value_of, needed), _namespace())
+                self._initialized = {name: value_of(name) for name in needed}
+                self._replaced_by_initializer = effects.globals_replaced(map(value_of, needed), _namespace())
             optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
             while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
                 changes = self._snapshots.changes
@@ -156,7 +157,7 @@ class ScriptGlobals:
                 optional[SOURCE] = source
             for name, found in (*needed.items(), *optional.items()):
                 if found.loss is not None and name not in self._replaced_by_initializer:
-                    self._warn_of_loss(name, found.loss)
+                    self._warn_of_loss(name.partition(HELD)[0], "" if HELD in name else found.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
     def _source(self, needed: Checked, *, initializes: bool) -> _Global | None:
@@ -167,11 +168,11 @@ class ScriptGlobals:
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
         if not doubtful or (source := script_source.guarded_script()) is None:
             return None
-        classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
+        classes = {name: each.needs_import for name, each in needed.items() if _is_generated(value_of(name))}
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
-        codes = [it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType]
+        codes = [it.__code__ for it in map(value_of, needed if initializes else ()) if type(it) is FunctionType]
         changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
         key = {name: each.version for name, each in needed.items() if name.partition(".")[0] in doubtful}
         if self._passed[0] != key:
@@ -198,7 +199,7 @@ class ScriptGlobals:
             return _EMPTY
         everything = dict(sorted(everything.items(), key=lambda item: self._places.get(item[0], len(self._places))))
         made = plain({
-            name: script.Definition(found.version, _blob(found), name in optional, found.is_partial)
+            name: script.Definition(found.version, _blob(found), name in optional or HELD in name, found.is_partial)
             for name, found in everything.items()
         })  # fmt: skip
         digest = xxhash.xxh3_128()
@@ -230,14 +231,17 @@ class ScriptGlobals:
                     found[name] = self._replace(name, _DELETED)
                 continue
             known = checked.get(name) or self._check(name, checked, is_optional=is_optional)
-            # The worker has its own value, such as a connection, if the initializer assigns the global.
-            is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
-            if not (is_own or (known.has_shared_memory and name in self._replaced_by_initializer)):
+            if not self._is_workers_own(name, known):
                 found[name] = known
                 waiting += self._lenders_last(known.pickled.names)
                 for each, lender in known.lenders.items():
                     checked.setdefault(each, lender)
         return found
+
+    def _is_workers_own(self, name: str, known: _Global) -> bool:
+        """Return whether a global is not sent, because the initializer assigns it a value such as a connection."""
+        is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
+        return is_own or (known.has_shared_memory and name in self._replaced_by_initializer)
 
     def _lenders_last(self, names: Iterable[str]) -> list[str]:
         """Sort globals for a stack. Functions and classes cannot lend, and an array is usually older than its views."""
@@ -255,7 +259,7 @@ class ScriptGlobals:
             is_wanted = bytecode.ANY_GLOBAL in wildcards or issubclass(type(value), type)
             if not is_wanted or self._too_large.get(name) == id(value) or name in SET_BY_PYTHON:
                 continue
-            if hidden.get(name, _ABSENT) is value and (name.startswith("_") or name in _OF_IPYTHON):
+            if hidden.get(name, MISSING) is value and (name.startswith("_") or name in _OF_IPYTHON):
                 continue
             try:
                 found |= self._reach([name], checked, is_optional=True)
@@ -267,7 +271,7 @@ class ScriptGlobals:
 
     def _check(self, name: str, checked: Checked, *, is_optional: bool = False, may_change: bool = True) -> _Global:
         """Return the definition of a global. If the value has changed, create a new one or else raise `_Changed`."""
-        value, known = _value_of(name), self._globals.get(name)
+        value, known = value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
         # Assume that an optional global is unchanged, because pickling all of the script's data for each call would be
@@ -301,7 +305,7 @@ class ScriptGlobals:
         """Return the definition of a global, or None if workers would have to replace their copies."""
         if name not in checked and not (known := self._globals[name]).is_outdated:
             with suppress(_Changed):
-                if id(_value_of(name)) == known.identity:
+                if id(value_of(name)) == known.identity:
                     return self._check(name, checked, may_change=False)
             known.is_outdated = True
         return checked.get(name)
@@ -359,8 +363,9 @@ class ScriptGlobals:
         found = self._define(subject, made, checked)
         if known and subject.is_relinked and found.has_places_of(known):
             found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
+            found.shared |= known.shared  # The script may yet replace one by its lender's new, equal object.
         if self._initialized.get(name, value) is not value:
-            self._initialized[name], found.version = _ABSENT, found.version + script.REBOUND
+            self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
 
     def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
@@ -391,11 +396,13 @@ class ScriptGlobals:
     def _still_borrows(self, known: _Global, checked: Checked) -> bool:
         """Return whether the lenders of a global that is unchanged are unchanged too."""
         for name, lender in known.lenders.items():
-            if name in self._in_progress or id(_value_of(name)) != lender.identity:
+            if name in self._in_progress or id(value_of(name)) != lender.identity:
                 return False
             # A lender that lies wholly inside this global is unchanged too.
-            is_inside = lender.identity in known.shared and not lender.lenders and self._globals[name] is lender
-            if (checked.get(name) or (lender if is_inside else self._unchanged(name, checked))) is not lender:
+            is_inside = name not in checked and lender.identity in known.shared and self._globals[name] is lender
+            if is_inside and self._still_borrows(lender, checked):
+                checked[name] = lender
+            elif self._unchanged(name, checked) is not lender:
                 return False
         return not any(each.is_outdated for each in (known, *known.lenders.values()))
 
@@ -413,15 +420,16 @@ class ScriptGlobals:
             wanted.pop(key, None)
             parts.pop(key, None)
         if id(value) not in references and (missing := wanted.keys() - references.keys()):
-            self._check_lenders(subject, missing, missing - parts.keys(), checked)
+            found.lenders = self._check_lenders(subject, missing, missing - parts.keys(), checked)
             references |= self._borrow(subject, missing, found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
         is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
         borrowed = {key: place for key, (place, _) in parts.items() if type(references.get(key)) is tuple}
+        for key, place in borrowed.items():
+            subject.borrowed.setdefault(references[key][0], {})[place] = references[key][2]
         if references or is_special or definitions.has_inner(own, value):
-            subject.borrowed = {place: references[key] for key, place in borrowed.items()}
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
@@ -441,9 +449,14 @@ class ScriptGlobals:
         )
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
-        if any(map(trial_copies.has_lazy_dict, kinds)):
-            found.inspected = self._subject(subject.name, value).fingerprint().digest()
-        self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
+        again = replace(self._subject(subject.name, value), is_relinked=subject.is_relinked)
+        if not found.inspected and any(map(trial_copies.has_lazy_dict, kinds)):
+            found.inspected = (made := again.fingerprint()).digest()
+            if found.inspected != found.digest:  # The positions of the parts have changed too.
+                found.pickled = made
+                self._link(again, found, checked)
+                return
+        self._check_stability(again, own, found, len(whole.data))
 
     def _check_stability(self, subject: Subject, parts: Parts, found: _Global, size: int) -> None:
         """Give a global a steady digest if each pickling changes its pickle."""
@@ -454,20 +467,23 @@ class ScriptGlobals:
         if again != found.digest and again != subject.fingerprint().digest():
             found.steady = (digest, parts) if (digest := _steady_digest(subject.value)) else None
 
-    def _check_lenders(self, subject: Subject, wanted: set[int], bases: set[int], checked: Checked) -> None:
-        """Check the globals that may lend the wanted objects. One that has changed is needed only for a view's base."""
+    def _check_lenders(self, subject: Subject, wanted: set[int], bases: set[int], checked: Checked) -> Checked:
+        """Check the globals that may lend the wanted objects. One that has changed is needed only for a view's base.
+
+        Return the definitions of what a class or function holds. Workers need even those that only borrow, because
+        they may be relinked.
+        """
         for name, other in self._globals.copy().items():
             if name in self._in_progress or name in checked:
                 continue
             borrowed = {} if subject.is_relinked else other.borrowed or {}  # It may have to take these over.
-            if not other.parts.keys().isdisjoint(bases) and _value_of(name) is not _ABSENT:
+            if not other.parts.keys().isdisjoint(bases) and value_of(name) is not MISSING:
                 self._check(name, checked)
             elif not (other.parts.keys().isdisjoint(wanted) and borrowed.keys().isdisjoint(wanted)):
                 self._unchanged(name, checked)
-        inner = [] if subject.is_relinked else lenders.inside(subject, wanted, self._snapshots.script)
-        for name in [*inner, *subject.used_in_loading]:
-            if name not in checked and name not in self._in_progress:
-                self._check(name, checked)
+        names = (it for it in lenders.preferred(subject, wanted, self._snapshots.script) if it not in self._in_progress)
+        preferred = {name: checked.get(name) or self._check(name, checked) for name in names}
+        return {name: each for name, each in preferred.items() if "." in name}
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -475,10 +491,10 @@ class ScriptGlobals:
         for name, lender in checked.items():
             if lender.parts.keys().isdisjoint(wanted) or _borrows(lender, subject.name, independent):
                 continue
-            keys = wanted & lender.parts.keys()
+            keys = set() if self._is_workers_own(name, lender) else wanted & lender.parts.keys()
             # An `id` may have been reused, so make sure that the lender has these very objects.
-            if keys != {id(_value_of(name))} and lender not in self._new_parts and not lender.steady:
-                again = self._subject(name, _value_of(name))
+            if keys - {id(value_of(name))} and lender not in self._new_parts and not lender.steady:
+                again = self._subject(name, value_of(name))
                 is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
                 now = again.shareable_parts() if is_same else {}
                 keys = {key for key in keys if key in now and now[key][0] == lender.parts[key]}
@@ -492,6 +508,7 @@ class ScriptGlobals:
     def _warn_of_cost(self, name: str, spent_s: float) -> None:
         if spent_s < SLOW_CHECK_S:
             return
+        name = name.partition(HELD)[0]
         self._wasted_s[name] += spent_s
         if self._wasted_s[name] > WASTED_S:
             self._warn(
@@ -562,15 +579,6 @@ def redefined_classes(names: Iterable[str], checked: Checked) -> list[str]:
 
 def _namespace() -> dict[str, Any]:
     return vars(sys.modules["__main__"])
-
-
-def _value_of(name: str) -> Any:
-    """Return a global, or for a name such as "Model.table" an attribute of a class, which has its own definition."""
-    if "." not in name:
-        return _namespace().get(name, _ABSENT)
-    top, _, attribute = name.partition(".")
-    value = _namespace().get(top)
-    return vars(value).get(attribute, _ABSENT) if issubclass(type(value), type) else _ABSENT
 
 
 def _is_generated(value: Any) -> bool:

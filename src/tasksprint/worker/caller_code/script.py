@@ -37,7 +37,8 @@ NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
 RELINKED = b" relinked "  # In a digest, it follows that of an earlier definition which only had other lenders.
-BORROWED = -3  # Among the parts of a global, the key of the references to its lenders. Release 0.4 ignores it.
+# Among the parts of a global, the key of {lender: {position here: position there}}. A worker of release 0.4 ignores it.
+BORROWED = -3
 
 
 class Definition(NamedTuple):
@@ -191,8 +192,8 @@ class Script:
             self._memos = self._memos if self._depth else []
             made = () if is_whole else unpickler.memo.copy().values()
             self._finalizable += (each for each in made if hasattr(type(each), "__del__"))
-        references = parts.pop(BORROWED, {}).items()
-        borrowed = {here: self._parts.get(lender, {}).get(there) for here, (lender, _, there) in references}
+        lenders = [(self._parts.get(lender, {}), places) for lender, places in parts.pop(BORROWED, {}).items()]
+        borrowed = {here: lent.get(there) for lent, places in lenders for here, there in places.items()}
         if not self._is_loaded(name) and not self._keep(name, borrowed):
             self.watched.watch(name, parts.pop(WATCHED, ()))
             self._parts[name] = parts | borrowed | {-1: value}
@@ -266,7 +267,7 @@ class Script:
         self._outdated.pop(name, None)
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
-            if "." not in name:  # Otherwise it is an attribute of a class.
+            if "." not in name:  # Otherwise a class or a function holds it.
                 is_rebound = self._table[name].digest.endswith(REBOUND)
                 vars(self.module)[name] = self.initializer_stores.merged(name, value, is_rebound=is_rebound)
             self._fallbacks.clear()

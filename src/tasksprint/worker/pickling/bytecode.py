@@ -94,6 +94,10 @@ def globals_assigned(code: CodeType) -> frozenset[str]:
     return _operands(code, *_ASSIGNS)
 
 
+def cells_assigned(code: CodeType) -> frozenset[str]:
+    return _operands(code, "STORE_DEREF")
+
+
 @lru_cache(_CACHED)
 def imports(code: CodeType, package: str) -> frozenset[str]:
     """Return the names of all modules that the code may import. Relative imports are resolved against `package`."""
