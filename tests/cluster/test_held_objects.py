@@ -4,7 +4,7 @@ import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
-from tasksprint.executor.caller_code.lenders import HELD_MAX
+from tasksprint.executor.caller_code.lenders import SEARCHED_MAX
 
 SCRIPT = """
 import functools, sys, tasksprint
@@ -25,10 +25,14 @@ class Job:
     def add(*, calls=STATS['calls']): calls.append(1)
 def add(): Job.add()
 """,
-    "last item of a nested class's tuple": f"""
+    "tuple of a nested class": """
 class Job:
-    class Options: logs = *([] for _ in range({HELD_MAX - 1})), STATS['calls']
+    class Options: logs = [], STATS['calls']
 def add(): Job.Options.logs[-1].append(1)
+""",
+    "last item that is searched": f"""
+STATS = {{it: [] for it in range({SEARCHED_MAX - 1})}} | STATS
+def add(calls=STATS['calls']): calls.append(1)
 """,
     "closure": """
 def counted(function):
@@ -110,3 +114,17 @@ def test_a_holder_may_get_the_equal_successor_of_its_part(tmp_path):
                 print(ex.submit(lambda: trainer["model"] is model).result())
     """
     assert script(tmp_path, text).stdout.split() == ["True", "False", "True"]
+
+
+@pytest.mark.parametrize("other", ["", "def clear(cache=scaled.cache): cache.clear()"])
+def test_a_change_to_a_function_resets_its_cache(tmp_path, other):
+    text = f"""
+        import tasksprint
+        def scaled(size): return scaled.cache.setdefault(size, size * scaled.factor)
+        scaled.cache = {{}}
+        {other}
+        with tasksprint.Executor(1) as ex:
+            for scaled.factor in (2, 3):
+                print(ex.submit(scaled, 1).result())
+    """
+    assert script(tmp_path, text).stdout.split() == ["2", "3"]

@@ -2,30 +2,46 @@
 
 from __future__ import annotations
 
+import gc
 import sys
-from collections.abc import Iterable, Iterator
-from itertools import islice
-from types import CellType, FunctionType
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
+from types import CellType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.definitions import Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import by_value, bytecode, layout
+from tasksprint.worker.pickling import blobs, by_value, bytecode, layout
 from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.module_locations import is_library
 
 HELD = ".$"  # In the name of a held object, it separates the global from the steps that lead to the object.
-HELD_MAX = 100  # The number of objects that one function or class can lend in this way.
-_HOLDERS = (*by_value.NAMED, *layout.DESCRIPTORS, CellType, tuple)
+SEARCHED_MAX = 2_000  # The number of parts of each global among which a held object is looked for.
+_CODE = (*by_value.NAMED, *layout.DESCRIPTORS, CellType)
+_DEFAULTS = "__defaults__", "__kwdefaults__"
 
 
-def preferred(subject: Subject, wanted: set[int], code: ScriptCode) -> list[str]:
-    """Return the names to define before a global that has the objects with these ids."""
-    inner = [] if subject.is_relinked else _inside(subject, wanted, code)
-    others = _held(subject, wanted - {id(value_of(name)) for name in inner}, code)
-    return [*inner, *subject.used_in_loading, *(it for it in islice(others, HELD_MAX) if id(value_of(it)) in wanted)]
+def preferred(subject: Subject, wanted: set[int], code: ScriptCode, shared: Callable[[], set[int]]) -> list[str]:
+    """Return the names to define before a global that has the wanted objects. `shared` caches `shared_parts`."""
+    names = [] if subject.is_relinked else _inside(subject, wanted, code)
+    if _is_global(subject.value) and subject.value.__qualname__ == subject.name and not subject.is_partial:
+        wanted = wanted - {id(value_of(name)) for name in names}
+        # A function or class cannot lend, so what it shares needs a definition of its own.
+        for name, each in _held(subject, code):
+            keys = wanted & (_parts(each) if issubclass(type(each), tuple) else {id(each)})
+            if keys and keys & shared() and value_of(name) is each and _loads_alone(each, subject):
+                names.append(name)
+    return names + subject.used_in_loading
+
+
+def shared_parts(code: ScriptCode) -> set[int]:
+    """Return the `id` of the objects that are in several of the globals which calls may use."""
+    namespace = vars(sys.modules["__main__"]).copy()
+    used = {id(each): each for name, each in namespace.items() if name in code.in_functions or _is_global(each)}
+    return {key for key, count in Counter(chain.from_iterable(map(_parts, used.values()))).items() if count > 1}
 
 
 def _inside(subject: Subject, wanted: set[int], code: ScriptCode) -> list[str]:
@@ -43,23 +59,29 @@ def _inside(subject: Subject, wanted: set[int], code: ScriptCode) -> list[str]:
     return names
 
 
-def _held(subject: Subject, wanted: set[int], code: ScriptCode) -> Iterator[str]:
-    """Yield a name for each wanted object that a function or class of the script holds, as in a default or a closure.
-
-    Their holder cannot lend them, so they need definitions of their own.
-    """
-    is_named = issubclass(type(subject.value), by_value.NAMED)
-    if not is_named or name_in(sys.modules["__main__"], subject.value) != subject.name or subject.is_partial:
-        return
+def _held(subject: Subject, code: ScriptCode) -> Iterator[tuple[str, Any]]:
+    """Yield the data that a function or class holds, as in a default or a closure, with a name for each object."""
     waiting, seen = [(subject.name + HELD, subject.value)], {id(subject.value)}
     for name, holder in waiting:
         for step, each in _fields(holder, code):
-            if id(each) not in seen and not _is_foreign(each, subject.name):
+            if id(each) not in seen and not _is_foreign(each):
                 seen.add(id(each))
-                if (issubclass(type(each), _HOLDERS) and not _is_nonlocal(holder, step)) or step == "__kwdefaults__":
+                if step in _DEFAULTS or (issubclass(type(each), _CODE) and not _is_nonlocal(holder, step)):
                     waiting.append((f"{name}.{step}", each))
-                elif id(each) in wanted and _loads_alone(each, subject):
-                    yield f"{name}.{step}"
+                else:
+                    yield f"{name}.{step}", each
+
+
+def _parts(value: Any) -> set[int]:
+    """Return the `id` of a value and of its nearest parts. Long containers are not searched."""
+    waiting, found = [value] if _is_global(value) or not _is_foreign(value) else [], {id(value)}
+    for each in waiting:
+        if len(found) < SEARCHED_MAX and layout.length(each) <= SEARCHED_MAX:
+            parts = layout.fields_of(each).values() if type(each) is FunctionType else gc.get_referents(each)
+            new = {id(it): it for it in islice(parts, 2 * SEARCHED_MAX) if id(it) not in found and not _is_foreign(it)}
+            found.update(new)
+            waiting += new.values()
+    return found
 
 
 def value_of(name: str) -> Any:
@@ -96,14 +118,17 @@ def _fields(holder: Any, code: ScriptCode) -> Iterable[tuple[Any, Any]]:
     return [(name, each) for name, each in vars(holder).items() if name in data or type(each) is FunctionType]
 
 
-def _is_foreign(value: Any, top: str) -> bool:
-    """Return whether a function or class is sent apart from the global that holds it, or is a library's."""
-    if not issubclass(type(value), by_value.NAMED):
-        return False
-    if name := name_in(sys.modules["__main__"], value):
-        return name.partition(".")[0] != top
-    module = value.__globals__.get("__name__") if type(value) is FunctionType else value.__module__
-    return is_library(str(module)) or by_value.is_importable(value)
+def _is_global(value: Any) -> bool:
+    """Return whether a value is a function or class at the top of the script."""
+    return issubclass(type(value), by_value.NAMED) and name_in(sys.modules["__main__"], value).isidentifier()
+
+
+def _is_foreign(value: Any) -> bool:
+    """Return whether a value is a constant, is a library's code, or is sent apart from whatever holds it."""
+    if not issubclass(kind := type(value), by_value.NAMED):
+        return kind in blobs.SIMPLE or issubclass(kind, ModuleType | FrameType) or layout.is_of_executor(kind)
+    module = value.__globals__.get("__name__") if kind is FunctionType else getattr(value, "__module__", None)
+    return _is_global(value) or is_library(str(module)) or by_value.is_importable(value)
 
 
 def _is_nonlocal(holder: Any, step: Any) -> bool:

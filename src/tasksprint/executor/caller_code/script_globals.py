@@ -18,6 +18,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
+from functools import cache
 from types import FunctionType
 from typing import Any
 
@@ -121,6 +122,7 @@ class ScriptGlobals:
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
         self._new_parts: dict[_Global, Parts] = {}
+        self._shared = cache(lambda: lenders.shared_parts(snapshots.script))  # It too lasts for one table.
         self._passed: tuple[dict[str, bytes], Any] = {}, {}  # The latest result of `lines_by_global`, after its key.
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
@@ -138,6 +140,7 @@ class ScriptGlobals:
             return _EMPTY
         with self._lock, ExitStack() as stack:
             stack.callback(self._new_parts.clear)
+            self._shared.cache_clear()
             if (names := list(_namespace())) != list(self._places):
                 self._places = {name: place for place, name in enumerate(names)}
             needed = self._reach(roots | changes.names if has_modules else roots, checked)
@@ -157,7 +160,7 @@ class ScriptGlobals:
                 optional[SOURCE] = source
             for name, found in (*needed.items(), *optional.items()):
                 if found.loss is not None and name not in self._replaced_by_initializer:
-                    self._warn_of_loss(name.partition(HELD)[0], "" if HELD in name else found.loss)
+                    self._warn_of_loss(name.partition(HELD)[0], found.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
     def _source(self, needed: Checked, *, initializes: bool) -> _Global | None:
@@ -303,7 +306,7 @@ class ScriptGlobals:
 
     def _unchanged(self, name: str, checked: Checked) -> _Global | None:
         """Return the definition of a global, or None if workers would have to replace their copies."""
-        if name not in checked and not (known := self._globals[name]).is_outdated:
+        if name not in checked and (known := self._globals.get(name)) and not known.is_outdated:
             with suppress(_Changed):
                 if id(value_of(name)) == known.identity:
                     return self._check(name, checked, may_change=False)
@@ -360,6 +363,8 @@ class ScriptGlobals:
         subject.is_relinked = bool(known and is_same and known.borrowed is not None)
         if not (may_change or subject.is_relinked):
             raise _Changed
+        if known and not is_same and not known.class_ref:
+            self._forget_held(name, known, checked)
         found = self._define(subject, made, checked)
         if known and subject.is_relinked and found.has_places_of(known):
             found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
@@ -367,6 +372,12 @@ class ScriptGlobals:
         if self._initialized.get(name, value) is not value:
             self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
+
+    def _forget_held(self, name: str, known: _Global, checked: Checked) -> None:
+        """Reset what only a changed function has used, because that may be its cache."""
+        for held in (each for each in known.lenders if each.startswith(name + HELD) and each not in checked):
+            if not any(held in each.lenders for each in self._globals.values() if each is not known):
+                self._globals.pop(held, None)
 
     def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
         name, value = subject.name, subject.value
@@ -399,7 +410,7 @@ class ScriptGlobals:
             if name in self._in_progress or id(value_of(name)) != lender.identity:
                 return False
             # A lender that lies wholly inside this global is unchanged too.
-            is_inside = name not in checked and lender.identity in known.shared and self._globals[name] is lender
+            is_inside = name not in checked and lender.identity in known.shared and self._globals.get(name) is lender
             if is_inside and self._still_borrows(lender, checked):
                 checked[name] = lender
             elif self._unchanged(name, checked) is not lender:
@@ -481,8 +492,8 @@ class ScriptGlobals:
                 self._check(name, checked)
             elif not (other.parts.keys().isdisjoint(wanted) and borrowed.keys().isdisjoint(wanted)):
                 self._unchanged(name, checked)
-        names = (it for it in lenders.preferred(subject, wanted, self._snapshots.script) if it not in self._in_progress)
-        preferred = {name: checked.get(name) or self._check(name, checked) for name in names}
+        names = lenders.preferred(subject, wanted, self._snapshots.script, self._shared)
+        preferred = {it: checked.get(it) or self._check(it, checked) for it in names if it not in self._in_progress}
         return {name: each for name, each in preferred.items() if "." in name}
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
