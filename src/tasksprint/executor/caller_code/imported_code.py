@@ -173,7 +173,7 @@ def functions_in(module: ModuleType) -> Iterator[FunctionType]:
             yield value
         if kind is FunctionType or kind is CachedFunction:
             waiting.append(vars(value).get("__wrapped__"))
-        elif kind in layout.DESCRIPTORS:
+        elif type(kind) is type and kind in layout.DESCRIPTORS:  # A metaclass can make a class unhashable.
             waiting += layout.functions_in(value).values()
         elif issubclass(kind, type) and vars(value).get("__module__") == module.__name__:
             waiting += vars(value).values()
