@@ -1,70 +1,9 @@
 """An object that a function or class of the script holds is the same one that other globals have."""
 
 import pytest
+from tests.cluster.holders import HOLDERS, SCRIPT
 from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
-
-from tasksprint.executor.caller_code.lenders import SEARCHED_MAX
-
-SCRIPT = """
-import functools, sys, tasksprint
-STATS = {{"calls": []}}
-def count(): return len(STATS["calls"])
-{definitions}
-def run(call): return [call(each) for each in (add, count, add, count)]
-with tasksprint.Executor(*sys.argv[1:] or [1]) as ex:
-    print(ex.submit(run, lambda it: it()).result() if sys.argv[1:] else run(lambda it: ex.submit(it).result()))
-print(run(lambda it: it()))
-"""
-HOLDERS = {
-    "default": "def add(calls=STATS['calls']): calls.append(1)",
-    "attribute": "def add(): add.calls.append(1)\nadd.calls = STATS['calls']",
-    "method": """
-class Job:
-    @staticmethod
-    def add(*, calls=STATS['calls']): calls.append(1)
-def add(): Job.add()
-""",
-    "tuple of a nested class": """
-class Job:
-    class Options: logs = [], STATS['calls']
-def add(): Job.Options.logs[-1].append(1)
-""",
-    "last item that is searched": f"""
-STATS = {{it: [] for it in range({SEARCHED_MAX - 1})}} | STATS
-def add(calls=STATS['calls']): calls.append(1)
-""",
-    "closure": """
-def counted(function):
-    calls = STATS['calls']
-    return functools.wraps(function)(lambda: calls.append(1))
-@counted
-def add(): pass
-""",
-    "nonlocal": """
-def counter(calls=0):
-    def counted(function):
-        @functools.wraps(function)
-        def wrapper():
-            nonlocal calls
-            return (calls := calls + 1)
-        return wrapper
-    return counted
-def add(): pass
-add, count = map(counter(), [add, count])
-""",
-    "registry": """
-class App(list):
-    def task(self, function):
-        self.append(functools.wraps(function)(lambda: self.append(1) or function()))
-        return self[-1]
-app = App()
-@app.task
-def add(): pass
-@app.task
-def count(): return len(app)
-""",
-}
 
 
 @pytest.fixture(scope="module")
@@ -128,3 +67,36 @@ def test_a_change_to_a_function_resets_its_cache(tmp_path, other):
                 print(ex.submit(scaled, 1).result())
     """
     assert script(tmp_path, text).stdout.split() == ["2", "3"]
+
+
+@pytest.mark.parametrize("holder", ["def size(memo=model.memo): pass", "MEMOS = [model.memo]\ndef size(): MEMOS"])
+@pytest.mark.parametrize("key", ["size", "1"])
+def test_a_change_to_an_object_resets_the_cache_that_it_shares(tmp_path, holder, key):
+    text = f"""
+import tasksprint
+class Model:
+    def scaled(self, size):
+        if {key} not in self.memo: self.memo[{key}] = size * self.factor
+        return self.memo[{key}]
+model = Model()
+model.memo = {{}}
+{holder}
+with tasksprint.Executor(1) as ex:
+    for model.factor in (2, 3, 4):
+        print(ex.submit(lambda: size() or model.scaled(1)).result())
+"""
+    assert script(tmp_path, text).stdout.split() == ["2", "3", "4"]
+
+
+def test_a_changed_part_keeps_what_the_initializer_has_stored_through_another_global(tmp_path):
+    text = """
+        import tasksprint
+        OPTIONS = {"model": {"rate": 1}}
+        MODELS = [OPTIONS["model"]]
+        def start(): OPTIONS["model"]["weight"] = 5 * len(MODELS)
+        def step(model=OPTIONS["model"]): return model["rate"] * model["weight"]
+        with tasksprint.Executor(1, initializer=start) as ex:
+            for OPTIONS["model"]["rate"] in (1, 2, 3):
+                print(ex.submit(step).result())
+    """
+    assert script(tmp_path, text).stdout.split() == ["5", "10", "15"]

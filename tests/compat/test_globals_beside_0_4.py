@@ -1,7 +1,7 @@
 """A worker of release 0.4 loads the tables of globals that the current release builds."""
 
 import pytest
-from tests.cluster.test_held_objects import HOLDERS, SCRIPT
+from tests.cluster.holders import HOLDERS, SCRIPT
 from tests.compat.releases import mixed_cluster
 
 pytestmark = pytest.mark.slow

@@ -55,7 +55,6 @@ class Subject:
     has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
     has_old_lender: bool = False  # Whether it has a part of a global that was pickled for an earlier call.
     is_relinked: bool = False  # Whether only its lenders have changed.
-    used_in_loading: list[str] = field(default_factory=list)  # The globals that must not borrow from it.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)

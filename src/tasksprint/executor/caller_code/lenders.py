@@ -34,7 +34,7 @@ def preferred(subject: Subject, wanted: set[int], code: ScriptCode, shared: Call
             keys = wanted & (_parts(each) if issubclass(type(each), tuple) else {id(each)})
             if keys and keys & shared() and value_of(name) is each and _loads_alone(each, subject):
                 names.append(name)
-    return names + subject.used_in_loading
+    return names
 
 
 def shared_parts(code: ScriptCode) -> set[int]:
@@ -125,7 +125,9 @@ def _is_global(value: Any) -> bool:
 
 def _is_foreign(value: Any) -> bool:
     """Return whether a value is a constant, is a library's code, or is sent apart from whatever holds it."""
-    if not issubclass(kind := type(value), by_value.NAMED):
+    if type(kind := type(value)).__hash__ is None:  # Such an object cannot be sent at all.
+        return True
+    if not issubclass(kind, by_value.NAMED):
         return kind in blobs.SIMPLE or issubclass(kind, ModuleType | FrameType) or layout.is_of_executor(kind)
     module = value.__globals__.get("__name__") if kind is FunctionType else getattr(value, "__module__", None)
     return _is_global(value) or is_library(str(module)) or by_value.is_importable(value)

@@ -30,7 +30,7 @@ from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
-from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code import initializer_stores, script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
@@ -49,6 +49,15 @@ STEADY_BYTES = 4 << 20  # A larger pickle is not made again just to see whether 
 SLOW_CHECK_S, WASTED_S = 0.005, 2.0
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])
 _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
+
+
+@dataclass(slots=True)
+class _Flaws:
+    """What a copy of a global lacks."""
+
+    needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
+    loss: str | None = None  # The path to some state that its pickle leaves out.
+    state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
 
 
 @dataclass(slots=True, eq=False)
@@ -76,9 +85,7 @@ class _Global:
     has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
     has_shared_memory: bool = False  # Whether it has an array or a ctypes object in shared memory.
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
-    needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
-    loss: str | None = None  # The path to some state that its pickle leaves out.
-    state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
+    flaws: _Flaws = field(default_factory=_Flaws)
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
     def has_places_of(self, earlier: _Global) -> bool:
@@ -159,8 +166,8 @@ class ScriptGlobals:
             if has_modules and (source := self._source(needed, initializes=initializes)):
                 optional[SOURCE] = source
             for name, found in (*needed.items(), *optional.items()):
-                if found.loss is not None and name not in self._replaced_by_initializer:
-                    self._warn_of_loss(name.partition(HELD)[0], found.loss)
+                if found.flaws.loss is not None and name not in self._replaced_by_initializer:
+                    self._warn_of_loss(name.partition(HELD)[0], found.flaws.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
     def _source(self, needed: Checked, *, initializes: bool) -> _Global | None:
@@ -171,10 +178,10 @@ class ScriptGlobals:
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
         if not doubtful or (source := script_source.guarded_script()) is None:
             return None
-        classes = {name: each.needs_import for name, each in needed.items() if _is_generated(value_of(name))}
+        classes = {name: each.flaws.needs_import for name, each in needed.items() if _is_generated(value_of(name))}
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
-        states = {name: each.state for name, each in needed.items() if each.state}
+        states = {name: each.flaws.state for name, each in needed.items() if each.flaws.state}
         codes = [it.__code__ for it in map(value_of, needed if initializes else ()) if type(it) is FunctionType]
         changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
         key = {name: each.version for name, each in needed.items() if name.partition(".")[0] in doubtful}
@@ -316,7 +323,7 @@ class ScriptGlobals:
     def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
         digest = made.digest()
         found = _Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
-        found.is_doubtful, found.state = _is_generated(value), state_of(value) if is_partial else ""
+        found.is_doubtful, found.flaws.state = _is_generated(value), state_of(value) if is_partial else ""
         found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return found
 
@@ -360,11 +367,11 @@ class ScriptGlobals:
         if known and is_same and self._still_borrows(known, checked):
             self._warn_of_cost(name, spent_s)
             return known
+        if known and not is_same and not known.class_ref:
+            self._reset_caches(name, known, checked)
         subject.is_relinked = bool(known and is_same and known.borrowed is not None)
         if not (may_change or subject.is_relinked):
             raise _Changed
-        if known and not is_same and not known.class_ref:
-            self._forget_held(name, known, checked)
         found = self._define(subject, made, checked)
         if known and subject.is_relinked and found.has_places_of(known):
             found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
@@ -373,11 +380,16 @@ class ScriptGlobals:
             self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
 
-    def _forget_held(self, name: str, known: _Global, checked: Checked) -> None:
-        """Reset what only a changed function has used, because that may be its cache."""
-        for held in (each for each in known.lenders if each.startswith(name + HELD) and each not in checked):
-            if not any(held in each.lenders for each in self._globals.values() if each is not known):
+    def _reset_caches(self, name: str, known: _Global, checked: Checked) -> None:
+        """Keep other definitions from preserving the caches of a changed global, which may now be out of date."""
+        caches = known.shared and known.shared & initializer_stores.caches_in(name, _namespace())
+        for held in (each for each in known.lenders if HELD in each and each not in checked):
+            is_used = any(held in each.lenders for each in self._globals.values() if each is not known)
+            if known.lenders[held].identity in caches or (held.startswith(name + HELD) and not is_used):
                 self._globals.pop(held, None)
+        for other in self._globals.values():
+            if other.borrowed and caches & other.borrowed.keys():
+                other.borrowed = None
 
     def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
         name, value = subject.name, subject.value
@@ -385,12 +397,12 @@ class ScriptGlobals:
         self._snapshots.sent_globals.add(name)
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
-            found.needs_import = True
+            found.flaws.needs_import = True
         elif seals.stamp(value) is None:
             self._link(subject, found, checked)
         found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
-        is_failing = found.is_partial or found.is_doubtful or found.loss is not None
+        is_failing = found.is_partial or found.is_doubtful or found.flaws.loss is not None
         if is_failing and not (found.generation or found.class_ref) and (by_name := self._by_name(name, value)):
             found = _Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
@@ -422,7 +434,6 @@ class ScriptGlobals:
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
         kinds = {type(part) for _, part in parts.values()}
-        subject.used_in_loading = lenders.used_in_loading(kinds)
         bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part, parts)}
         wanted = {key: part for key, (_, part) in parts.items()} | bases
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
@@ -431,7 +442,7 @@ class ScriptGlobals:
             wanted.pop(key, None)
             parts.pop(key, None)
         if id(value) not in references and (missing := wanted.keys() - references.keys()):
-            found.lenders = self._check_lenders(subject, missing, missing - parts.keys(), checked)
+            found.lenders = self._check_lenders(subject, missing, parts, checked)
             references |= self._borrow(subject, missing, found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
@@ -449,7 +460,7 @@ class ScriptGlobals:
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
             # A view needs the lender of its base. A registry would get the copy that a worker loads only to compare.
-            needs_lender = references.keys() - parts.keys() or found.lenders.keys() & subject.used_in_loading
+            needs_lender = references.keys() - parts.keys() or found.lenders.keys() & lenders.used_in_loading(kinds)
             found.borrowed = None if needs_lender or any(map(trial_copies.records_instances, kinds)) else borrowed
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
@@ -478,23 +489,26 @@ class ScriptGlobals:
         if again != found.digest and again != subject.fingerprint().digest():
             found.steady = (digest, parts) if (digest := _steady_digest(subject.value)) else None
 
-    def _check_lenders(self, subject: Subject, wanted: set[int], bases: set[int], checked: Checked) -> Checked:
-        """Check the globals that may lend the wanted objects. One that has changed is needed only for a view's base.
+    def _check_lenders(self, subject: Subject, wanted: set[int], parts: Parts, checked: Checked) -> Checked:
+        """Check the globals that may lend the wanted objects.
 
-        Return the definitions of what a class or function holds. Workers need even those that only borrow, because
-        they may be relinked.
+        Return those that workers need even if they lend nothing: a changed one that has the initializer's stores, and
+        what a class or function holds, which may be relinked later.
         """
+        bases, needed = wanted - parts.keys(), Checked()
         for name, other in self._globals.copy().items():
-            if name in self._in_progress or name in checked:
-                continue
             borrowed = {} if subject.is_relinked else other.borrowed or {}  # It may have to take these over.
-            if not other.parts.keys().isdisjoint(bases) and value_of(name) is not MISSING:
-                self._check(name, checked)
-            elif not (other.parts.keys().isdisjoint(wanted) and borrowed.keys().isdisjoint(wanted)):
-                self._unchanged(name, checked)
+            if name in self._in_progress or all(each.keys().isdisjoint(wanted) for each in (other.parts, borrowed)):
+                continue
+            has_stores = name in self._initialized and "." not in name and not subject.is_relinked
+            if value_of(name) is MISSING or not (has_stores or bases & other.parts.keys()):
+                self._unchanged(name, checked)  # One that has changed can borrow from this global later.
+            elif (now := checked.get(name) or self._check(name, checked)) is not other and now.borrowed:
+                needed |= {name: now} if has_stores and wanted & now.borrowed.keys() else {}
         names = lenders.preferred(subject, wanted, self._snapshots.script, self._shared)
+        names += lenders.used_in_loading({type(part) for _, part in parts.values()})
         preferred = {it: checked.get(it) or self._check(it, checked) for it in names if it not in self._in_progress}
-        return {name: each for name, each in preferred.items() if "." in name}
+        return needed | {name: each for name, each in preferred.items() if "." in name}
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -542,7 +556,7 @@ class ScriptGlobals:
             found.pickled = _placeholder(f"{subject.describe(subject.value)} cannot be copied")
             found.parts, found.lenders, found.shared = {}, {}, set()
         else:
-            found.loss = path
+            found.flaws.loss = path
 
     def _warn_of_loss(self, name: str, path: str) -> None:
         self._warn(

@@ -83,6 +83,16 @@ class InitializerStores:
         return new
 
 
+def caches_in(name: str, namespace: dict[str, Any]) -> set[int]:
+    """Return the `id` of each container in a global that the user's code fills on first use."""
+    parts = list(_parts(namespace.get(name)))
+    caches = _caches([*namespace.values(), *{type(part) for _, part, _ in parts}], None)
+    found = {id(part) for route, part, _ in parts if (*route[-1:], effects.COMPUTED_KEY) in caches}
+    if any(len(end) == 1 and type(end[0]) is tuple for end in caches):  # A constant key does not say which dict it is.
+        found |= {id(part) for _, part, fields in parts if issubclass(type(part), dict) and not fields}
+    return found
+
+
 def report(path: str) -> None:
     notices.warn(
         f"the script has changed {path}, which the initializer had set. Calls now get the script's value, whereas a "
@@ -129,10 +139,10 @@ def _caches(values: Iterable[Any], initializer: Any) -> set[effects.Path]:
     """Return the ends of the paths that the user's functions and classes among the values fill on first use."""
     functions: list[FunctionType] = []
     for value in values:
-        is_class = issubclass(type(value), type) and not is_library(value.__module__)
-        members = [it for base in value.__mro__ for it in vars(base).values()] if is_class else [value]
+        is_class = issubclass(type(value), type) and not is_library(str(value.__module__))
+        members = [it for base in value.__mro__ for it in vars(base).copy().values()] if is_class else [value]
         unwrapped = (it.fget if type(it) is property else it for it in members)
-        functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(it.__module__))
+        functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(str(it.__module__)))
     assigned = defaultdict[str, set[effects.Path]](set)  # By the name of the function.
     for code in (each.__code__ for each in functions):
         assigned[code.co_name].update(_end(it.path) for it in effects.of(code) if it.action == effects.ASSIGNS)
