@@ -82,7 +82,8 @@ class LocalNode:
     # The following methods implement `programs.node_process.NodeOwner`.
 
     def node_ready(self, node: NodeProcess, ready: Ready) -> None:
-        self._ready.set_result(None)
+        if not self._ready.done():  # The task may have been cancelled while the node was starting.
+            self._ready.set_result(None)
 
     def node_done(self, node: NodeProcess, run: Run, done: Done, run_us: int) -> None:
         if self._answer is not None and not self._answer.done():
