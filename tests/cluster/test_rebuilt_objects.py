@@ -105,6 +105,8 @@ def test_a_constant_key_with_slots_does_not_tie_two_globals_together(tmp_path):
     ("result", "method", "setup"),
     [
         ("hash((self.name, *self.tags))", "pass", f"root.tags = [2] * {PARTS_MAX + 1}"),
+        ("self.stored", "pass", "root.name, root.stored = 1, hash('name')"),
+        ("hash(self.stored)", "pass", "root.name, root.stored = 1, hash('name')"),
         ("self.stored ^ 1", "pass", "root.stored = hash(root.name)"),
         ("self.stored ^ 1", "self.stored = hash((self.name, 1))", "root.prepare()"),
     ],

@@ -9,6 +9,7 @@ from __future__ import annotations
 import copyreg
 import gc
 import sys
+import traceback
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from enum import Enum
@@ -98,7 +99,10 @@ def _may_store_hash(kind: type, values: Collection[Any]) -> bool:
 
 @layout.once_per_class
 def _keeps_hashes(kind: type) -> bool:
-    """Return whether the modules of a class call `hash` for more than the result of `__hash__` or `__eq__`."""
+    """Return whether the script or the modules of a class call `hash` for more than `__hash__` and `__eq__`."""
+    frames = (frame for frame, _ in traceback.walk_stack(None) if frame.f_globals is vars(sys.modules["__main__"]))
+    if any("hash" in frame.f_code.co_names for frame in frames):
+        return True
     modules = {sys.modules.get(each.__module__) for each in kind.__mro__ if not layout.library_name(each)}
     for code in (each.__code__ for module in modules if module for each in functions_of(module)):
         if bytecode.uses_hash(code) and not (code.co_name in ("__hash__", "__eq__") and effects.only_reads(code)):
