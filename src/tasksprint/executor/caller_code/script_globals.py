@@ -129,7 +129,7 @@ class ScriptGlobals:
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
         self._new_parts: dict[_Global, Parts] = {}
-        self._shared = cache(lambda: lenders.shared_parts(snapshots.script))  # It too lasts for one table.
+        self._shared = cache(lambda: lenders.shared_parts(snapshots.script))  # It is cleared for each table.
         self._passed: tuple[dict[str, bytes], Any] = {}, {}  # The latest result of `lines_by_global`, after its key.
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
@@ -280,7 +280,7 @@ class ScriptGlobals:
     # --- One global ---
 
     def _check(self, name: str, checked: Checked, *, is_optional: bool = False, may_change: bool = True) -> _Global:
-        """Return the definition of a global. If the value has changed, create a new one or else raise `_Changed`."""
+        """Return the definition of a global. A changed value gets a new one if `may_change`, or raises `_Changed`."""
         value, known = value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
@@ -375,7 +375,8 @@ class ScriptGlobals:
         found = self._define(subject, made, checked)
         if known and subject.is_relinked and found.has_places_of(known):
             found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
-            found.shared |= known.shared  # The script may yet replace one by its lender's new, equal object.
+            # Replacing a formerly shared part must count as a change, even if the new part is equal.
+            found.shared |= known.shared
         if self._initialized.get(name, value) is not value:
             self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
@@ -459,8 +460,9 @@ class ScriptGlobals:
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
-            # A view needs the lender of its base. A registry would get the copy that a worker loads only to compare.
+            # It cannot be relinked if a lender has the base of one of its views, or is used by its `__setstate__`.
             needs_lender = references.keys() - parts.keys() or found.lenders.keys() & lenders.used_in_loading(kinds)
+            # Relinking also loads a second copy, which must not add itself to a registry.
             found.borrowed = None if needs_lender or any(map(trial_copies.records_instances, kinds)) else borrowed
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
@@ -503,8 +505,10 @@ class ScriptGlobals:
             has_stores = name in self._initialized and "." not in name and not subject.is_relinked
             if value_of(name) is MISSING or not (has_stores or bases & other.parts.keys()):
                 self._unchanged(name, checked)  # One that has changed can borrow from this global later.
-            elif (now := checked.get(name) or self._check(name, checked)) is not other and now.borrowed:
-                needed |= {name: now} if has_stores and wanted & now.borrowed.keys() else {}
+                continue
+            now = checked.get(name) or self._check(name, checked)
+            if has_stores and now is not other and now.borrowed and wanted & now.borrowed.keys():
+                needed[name] = now
         names = lenders.preferred(subject, wanted, self._snapshots.script, self._shared)
         names += lenders.used_in_loading({type(part) for _, part in parts.values()})
         preferred = {it: checked.get(it) or self._check(it, checked) for it in names if it not in self._in_progress}
@@ -516,9 +520,11 @@ class ScriptGlobals:
         for name, lender in checked.items():
             if lender.parts.keys().isdisjoint(wanted) or _borrows(lender, subject.name, independent):
                 continue
-            keys = set() if self._is_workers_own(name, lender) else wanted & lender.parts.keys()
+            if self._is_workers_own(name, lender):
+                continue
+            keys = wanted & lender.parts.keys()
             # An `id` may have been reused, so make sure that the lender has these very objects.
-            if keys - {id(value_of(name))} and lender not in self._new_parts and not lender.steady:
+            if keys != {id(value_of(name))} and lender not in self._new_parts and not lender.steady:
                 again = self._subject(name, value_of(name))
                 is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
                 now = again.shareable_parts() if is_same else {}

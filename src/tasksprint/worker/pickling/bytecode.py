@@ -94,6 +94,7 @@ def globals_assigned(code: CodeType) -> frozenset[str]:
     return _operands(code, *_ASSIGNS)
 
 
+@lru_cache(_CACHED)
 def cells_assigned(code: CodeType) -> frozenset[str]:
     return _operands(code, "STORE_DEREF")
 
