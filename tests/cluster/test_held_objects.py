@@ -100,3 +100,15 @@ def test_a_changed_part_keeps_what_the_initializer_has_stored_through_another_gl
                 print(ex.submit(step).result())
     """
     assert script(tmp_path, text).stdout.split() == ["5", "10", "15"]
+
+
+def test_a_shared_dict_that_is_empty_in_the_script_is_reset_however_calls_fill_it(tmp_path):
+    text = """
+        import tasksprint
+        model = {"memo": {}}
+        memos = [model["memo"]]
+        with tasksprint.Executor(1) as ex:
+            for model["factor"] in (2, 3, 4):
+                print(ex.submit(lambda: memos[0].setdefault(1, model["factor"])).result())
+    """
+    assert script(tmp_path, text).stdout.split() == ["2", "3", "4"]

@@ -84,13 +84,12 @@ class InitializerStores:
 
 
 def caches_in(name: str, namespace: dict[str, Any]) -> set[int]:
-    """Return the `id` of each container in a global that the user's code fills on first use."""
+    """Return the `id` of each container in a global that calls may fill on first use."""
     parts = list(_parts(namespace.get(name)))
     caches = _caches([*namespace.values(), *{type(part) for _, part, _ in parts}], None)
     found = {id(part) for route, part, _ in parts if (*route[-1:], effects.COMPUTED_KEY) in caches}
-    if any(len(end) == 1 and type(end[0]) is tuple for end in caches):  # A constant key does not say which dict it is.
-        found |= {id(part) for _, part, fields in parts if issubclass(type(part), dict) and not fields}
-    return found
+    # The code does not reveal every cache, so any dict that the script has left empty counts as one.
+    return found | {id(part) for _, part, fields in parts if issubclass(type(part), dict) and not fields}
 
 
 def report(path: str) -> None:
