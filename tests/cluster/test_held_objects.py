@@ -69,6 +69,7 @@ def test_a_change_to_a_function_resets_its_cache(tmp_path, other):
     assert script(tmp_path, text).stdout.split() == ["2", "3"]
 
 
+@pytest.mark.warns
 @pytest.mark.parametrize("holder", ["def size(memo=model.memo): pass", "MEMOS = [model.memo]\ndef size(): MEMOS"])
 @pytest.mark.parametrize("key", ["size", "1"])
 def test_a_change_to_an_object_resets_the_cache_that_it_shares(tmp_path, holder, key):
@@ -102,6 +103,7 @@ def test_a_changed_part_keeps_what_the_initializer_has_stored_through_another_gl
     assert script(tmp_path, text).stdout.split() == ["5", "10", "15"]
 
 
+@pytest.mark.warns
 def test_a_shared_dict_that_is_empty_in_the_script_is_reset_however_calls_fill_it(tmp_path):
     text = """
         import tasksprint

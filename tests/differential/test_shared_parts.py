@@ -1,7 +1,7 @@
 """Generated scripts whose globals share parts, and change between calls.
 
 The script is the oracle for what a call sees. Each call also marks the objects that it reaches, and as in a process
-pool, those marks must stay in every global that the script has not changed.
+pool, those marks must stay in every global that the script has not changed, unless a warning names it.
 """
 
 import pytest
@@ -9,7 +9,7 @@ from tests.cluster.running import script
 from tests.sampling import sampled
 
 SCRIPT = """
-import collections, io, itertools, random, tasksprint, threading, types
+import collections, io, itertools, random, tasksprint, threading, types, warnings
 
 class Plain: pass
 class Slotted: __slots__ = "fields"
@@ -43,6 +43,9 @@ def visit(*roots):
         each["marks"] += 1
     return shape(*roots), [[each["marks"] for each in reach(root)] for root in roots]
 
+def is_named(name):
+    return any(f"{{name!r}} is lost" in str(each.message) for each in caught)
+
 def run(names, pool, marks):
     for _ in range(8):
         pool.append(make(chance.sample(pool, min(len(pool), chance.randrange(3)))))
@@ -64,16 +67,17 @@ def run(names, pool, marks):
             if seen != shape(*map(space.get, used)):
                 return f"step {{step}}: {{used}} differ from the script's"
             for name, now in zip(used, counts) if {workers} == 1 else ():
-                if any(new <= old for new, old in zip(now, marks.get(name, ()))):
+                if any(new <= old for new, old in zip(now, marks.get(name, ()))) and not is_named(name):
                     return f"step {{step}}: {{name}} has lost its marks"
                 marks[name] = now
         marks = {{name: each for name, each in marks.items() if shape(space[name]) == before[name]}}
 
 space, numbers = globals(), itertools.count()
-with tasksprint.Executor({workers}) as ex:
+with tasksprint.Executor({workers}) as ex, warnings.catch_warnings(record=True) as caught:
     for seed in range({first}, {first} + 40):
         chance = random.Random(seed)
         print(run([f"g{{seed}}_{{at}}" for at in range(chance.randint(2, 5))], [], {{}}) or "right")
+assert all("is lost" in str(each.message) for each in caught)
 """
 
 

@@ -53,12 +53,11 @@ class Subject:
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
     has_resource: bool = False  # Whether one of those can be closed, as a connection can.
     has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
-    has_old_lender: bool = False  # Whether it has a part of a global that was pickled for an earlier call.
-    is_relinked: bool = False  # Whether only its lenders have changed.
+    has_lender: bool = False  # Whether it has a part of another global.
+    has_old_lender: bool = False  # Whether such a global was pickled for an earlier call.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
-    borrowed: dict[str, dict[int, int]] = field(default_factory=dict)  # See `script.BORROWED`.
     mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
@@ -282,8 +281,6 @@ class _LinkedPickler(_DefinitionPickler):
         listed = {place: part for place, part in parts.values() if part is not value}
         if copies := [each for key, each in self._subject.mapped.items() if key in self._subject.regions]:
             listed[shared_memory.WATCHED] = copies
-        if self._subject.borrowed:
-            listed[script.BORROWED] = self._subject.borrowed
         if listed:
             super().dump(listed)
 
@@ -319,7 +316,7 @@ class _LinkedPickler(_DefinitionPickler):
             return reduced
         make, (*arguments, _), (attributes, slots), *others = reduced
         subject, state = self._subject, (attributes, {**slots, "__closure__": None})
-        if value is not subject.value or subject.is_partial or not subject.borrowed:
+        if value is not subject.value or subject.is_partial or not subject.has_lender:
             return make, (*arguments, value.__closure__), state, *others
         # A lender may hold this function, as a registry does. So the function is defined before its cells are filled.
         cells = [each for each in value.__closure__ if id(each) not in subject.references and fields_of(each)]
@@ -345,5 +342,5 @@ class _LinkedPickler(_DefinitionPickler):
         if reference := subject.references.get(id(attribute)):
             return repr(reference).encode()
         digest = (inner := Subject("", attribute, subject.owner, is_partial=subject.is_partial)).fingerprint().digest()
-        references = map(subject.references.get, inner.memo.copy() if subject.borrowed else ())
+        references = map(subject.references.get, inner.memo.copy() if subject.has_lender else ())
         return digest + b"".join(sorted({each[1] for each in references if type(each) is tuple}))  # Lenders' versions.

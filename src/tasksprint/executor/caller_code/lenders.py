@@ -26,7 +26,7 @@ _DEFAULTS = "__defaults__", "__kwdefaults__"
 
 def preferred(subject: Subject, wanted: set[int], code: ScriptCode, shared: Callable[[], set[int]]) -> list[str]:
     """Return the names to define before a global that has the wanted objects. `shared` caches `shared_parts`."""
-    names = [] if subject.is_relinked else _inside(subject, wanted, code)
+    names = _inside(subject, wanted, code)
     if _is_global(subject.value) and subject.value.__qualname__ == subject.name and not subject.is_partial:
         wanted = wanted - {id(value_of(name)) for name in names}
         # A function or class cannot lend, so what it shares needs a definition of its own.

@@ -2,8 +2,8 @@
 
 Each object is sent only once. If a module owns it, a definition refers to the module's object. If an
 earlier definition has it, that one is its *lender*, and a later definition refers to the lender's copy. The two are
-then loaded together. If only the lender changes, the roles are reversed: the borrower is *relinked*, which means that
-it gets a new definition, but a worker keeps its copy. `worker.caller_code.script` loads the table in the worker.
+then loaded together. If only the lender changes, the borrower is *relinked*: it gets a new definition too.
+`worker.caller_code.script` loads the table in the worker.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import time
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import cache
 from types import FunctionType
@@ -30,7 +30,7 @@ from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
-from tasksprint.worker.caller_code import initializer_stores, script
+from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
@@ -78,21 +78,15 @@ class _Global:
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
-    borrowed: dict[int, int] | None = None  # Like `parts`, for those of its lenders. None if it cannot be relinked.
-    is_outdated: bool = False  # Whether a borrower has seen it change, and may have taken over its parts.
+    is_outdated: bool = False  # Whether it is a held object that must be reset with a global that has changed.
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
+    is_code: bool = False  # Whether it is a function or class of the script.
     is_partial: bool = False  # Whether it has placeholders.
     has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
     has_shared_memory: bool = False  # Whether it has an array or a ctypes object in shared memory.
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     flaws: _Flaws = field(default_factory=_Flaws)
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
-
-    def has_places_of(self, earlier: _Global) -> bool:
-        """Return whether the positions of its parts are also valid for a copy of an earlier definition."""
-        if self.borrowed is None or earlier.borrowed is None:
-            return False
-        return (self.parts | self.borrowed).items() <= (earlier.parts | earlier.borrowed).items()
 
 
 @dataclass(slots=True)
@@ -279,8 +273,8 @@ class ScriptGlobals:
 
     # --- One global ---
 
-    def _check(self, name: str, checked: Checked, *, is_optional: bool = False, may_change: bool = True) -> _Global:
-        """Return the definition of a global. A changed value gets a new one if `may_change`, or raises `_Changed`."""
+    def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> _Global:
+        """Return the definition of a global, creating a new one if the value has changed."""
         value, known = value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
@@ -296,8 +290,7 @@ class ScriptGlobals:
                 checked[name] = known
                 return known
             seal = seals.seal(name, value, known.checks if known else 0)
-            subject = self._subject(name, value)
-            found = self._current(subject, known, checked, is_optional=is_optional, may_change=may_change)
+            found = self._current(self._subject(name, value), known, checked, is_optional=is_optional)
         except pickle.PicklingError as error:  # No part of it can be pickled.
             references = self._snapshots.link(name, {id(value): value}, value)  # A worker's module may have it.
             made = self._subject(name, value).linked(references, {}) if references else self._by_name(name, value)
@@ -310,15 +303,6 @@ class ScriptGlobals:
         found.identity, found.seal, found.checks = id(value), seal, found.checks + 1
         checked[name] = self._replace(name, found)
         return found
-
-    def _unchanged(self, name: str, checked: Checked) -> _Global | None:
-        """Return the definition of a global, or None if workers would have to replace their copies."""
-        if name not in checked and (known := self._globals.get(name)) and not known.is_outdated:
-            with suppress(_Changed):
-                if id(value_of(name)) == known.identity:
-                    return self._check(name, checked, may_change=False)
-            known.is_outdated = True
-        return checked.get(name)
 
     def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
         digest = made.digest()
@@ -347,9 +331,7 @@ class ScriptGlobals:
             version = self._class_versions[name][1]
         return Subject(name, value, self._owner, version, self._globals.get(name, _DELETED).is_partial)
 
-    def _current(
-        self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool, may_change: bool
-    ) -> _Global:
+    def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
         began_s = time.thread_time()
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
@@ -368,12 +350,9 @@ class ScriptGlobals:
             self._warn_of_cost(name, spent_s)
             return known
         if known and not is_same and not known.class_ref:
-            self._reset_caches(name, known, checked)
-        subject.is_relinked = bool(known and is_same and known.borrowed is not None)
-        if not (may_change or subject.is_relinked):
-            raise _Changed
+            self._reset_held(known, checked)
         found = self._define(subject, made, checked)
-        if known and subject.is_relinked and found.has_places_of(known):
+        if known and is_same:
             found.version = b"%b%b%d" % (script.copy_version(known.version), script.RELINKED, next(self._serials))
             # Replacing a formerly shared part must count as a change, even if the new part is equal.
             found.shared |= known.shared
@@ -381,16 +360,15 @@ class ScriptGlobals:
             self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
 
-    def _reset_caches(self, name: str, known: _Global, checked: Checked) -> None:
-        """Keep other definitions from preserving the caches of a changed global, which may now be out of date."""
-        caches = known.shared and known.shared & initializer_stores.caches_in(name, _namespace())
-        for held in (each for each in known.lenders if HELD in each and each not in checked):
-            is_used = any(held in each.lenders for each in self._globals.values() if each is not known)
-            if known.lenders[held].identity in caches or (held.startswith(name + HELD) and not is_used):
-                self._globals.pop(held, None)
-        for other in self._globals.values():
-            if other.borrowed and caches & other.borrowed.keys():
-                other.borrowed = None
+    def _reset_held(self, changed: _Global, checked: Checked) -> None:
+        """Reset the held objects in a changed global. A function's are kept if a global with data has them too."""
+        for name, held in changed.lenders.items():
+            if HELD not in name or name in checked:
+                continue
+            if not changed.is_code:
+                held.is_outdated = True
+            elif all(each.is_code for each in self._globals.values() if name in each.lenders):
+                self._globals.pop(name, None)
 
     def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
         name, value = subject.name, subject.value
@@ -407,8 +385,6 @@ class ScriptGlobals:
         if is_failing and not (found.generation or found.class_ref) and (by_name := self._by_name(name, value)):
             found = _Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
-        if found.is_partial or found.is_doubtful:  # If it became a lender, other globals could fail with it.
-            found.borrowed = None
         found.pickled = travelling(found.pickled, self._owner)
         return found
 
@@ -426,9 +402,9 @@ class ScriptGlobals:
             is_inside = name not in checked and lender.identity in known.shared and self._globals.get(name) is lender
             if is_inside and self._still_borrows(lender, checked):
                 checked[name] = lender
-            elif self._unchanged(name, checked) is not lender:
+            elif (checked.get(name) or self._check(name, checked)) is not lender:
                 return False
-        return not any(each.is_outdated for each in (known, *known.lenders.values()))
+        return not known.is_outdated
 
     def _link(self, subject: Subject, found: _Global, checked: Checked) -> None:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
@@ -443,27 +419,21 @@ class ScriptGlobals:
             wanted.pop(key, None)
             parts.pop(key, None)
         if id(value) not in references and (missing := wanted.keys() - references.keys()):
-            found.lenders = self._check_lenders(subject, missing, parts, checked)
+            self._check_lenders(subject, missing, kinds, checked)
             references |= self._borrow(subject, missing, found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
         is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
-        borrowed = {key: place for key, (place, _) in parts.items() if type(references.get(key)) is tuple}
-        for key, place in borrowed.items():
-            subject.borrowed.setdefault(references[key][0], {})[place] = references[key][2]
         if references or is_special or definitions.has_inner(own, value):
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
-        if not (is_named and name_in(sys.modules["__main__"], value)):
+        found.is_code = is_named and bool(name_in(sys.modules["__main__"], value))
+        if not found.is_code:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
-            # It cannot be relinked if a lender has the base of one of its views, or is used by its `__setstate__`.
-            needs_lender = references.keys() - parts.keys() or found.lenders.keys() & lenders.used_in_loading(kinds)
-            # Relinking also loads a second copy, which must not add itself to a registry.
-            found.borrowed = None if needs_lender or any(map(trial_copies.records_instances, kinds)) else borrowed
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
         # So may a wrapper of the script's function, such as `toolz.curry` or a Celery task, if its pickle lacks that.
@@ -473,7 +443,7 @@ class ScriptGlobals:
         )
         found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
-        again = replace(self._subject(subject.name, value), is_relinked=subject.is_relinked)
+        again = self._subject(subject.name, value)
         if not found.inspected and any(map(trial_copies.has_lazy_dict, kinds)):
             found.inspected = (made := again.fingerprint()).digest()
             if found.inspected != found.digest:  # The positions of the parts have changed too.
@@ -491,28 +461,14 @@ class ScriptGlobals:
         if again != found.digest and again != subject.fingerprint().digest():
             found.steady = (digest, parts) if (digest := _steady_digest(subject.value)) else None
 
-    def _check_lenders(self, subject: Subject, wanted: set[int], parts: Parts, checked: Checked) -> Checked:
-        """Check the globals that may lend the wanted objects.
-
-        Return those that workers need even if they lend nothing: a changed one that has the initializer's stores, and
-        what a class or function holds, which may be relinked later.
-        """
-        bases, needed = wanted - parts.keys(), Checked()
-        for name, other in self._globals.copy().items():
-            borrowed = {} if subject.is_relinked else other.borrowed or {}  # It may have to take these over.
-            if name in self._in_progress or all(each.keys().isdisjoint(wanted) for each in (other.parts, borrowed)):
-                continue
-            has_stores = name in self._initialized and "." not in name and not subject.is_relinked
-            if value_of(name) is MISSING or not (has_stores or bases & other.parts.keys()):
-                self._unchanged(name, checked)  # One that has changed can borrow from this global later.
-                continue
-            now = checked.get(name) or self._check(name, checked)
-            if has_stores and now is not other and now.borrowed and wanted & now.borrowed.keys():
-                needed[name] = now
+    def _check_lenders(self, subject: Subject, wanted: set[int], kinds: set[type], checked: Checked) -> None:
+        """Check the globals that may lend the wanted objects."""
         names = lenders.preferred(subject, wanted, self._snapshots.script, self._shared)
-        names += lenders.used_in_loading({type(part) for _, part in parts.values()})
-        preferred = {it: checked.get(it) or self._check(it, checked) for it in names if it not in self._in_progress}
-        return needed | {name: each for name, each in preferred.items() if "." in name}
+        names += lenders.used_in_loading(kinds)
+        names += (name for name, each in self._globals.items() if not each.parts.keys().isdisjoint(wanted))
+        for name in names:
+            if name not in checked and name not in self._in_progress and value_of(name) is not MISSING:
+                self._check(name, checked)
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -531,7 +487,7 @@ class ScriptGlobals:
                 keys = {key for key in keys if key in now and now[key][0] == lender.parts[key]}
             for key in keys - references.keys():
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])
-                found.lenders[name] = lender
+                found.lenders[name], subject.has_lender = lender, True
                 subject.has_old_lender |= lender not in self._new_parts
             lender.shared |= keys - {lender.identity}
         return references
@@ -581,10 +537,6 @@ class ScriptGlobals:
             self._globals[name] = found
             self._tables.clear()
         return found
-
-
-class _Changed(Exception):
-    """A global that is only being tested needs a new copy."""
 
 
 class _TooLarge(Exception):

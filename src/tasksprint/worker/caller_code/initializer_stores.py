@@ -83,15 +83,6 @@ class InitializerStores:
         return new
 
 
-def caches_in(name: str, namespace: dict[str, Any]) -> set[int]:
-    """Return the `id` of each container in a global that calls may fill on first use."""
-    parts = list(_parts(namespace.get(name)))
-    caches = _caches([*namespace.values(), *{type(part) for _, part, _ in parts}], None)
-    found = {id(part) for route, part, _ in parts if (*route[-1:], effects.COMPUTED_KEY) in caches}
-    # The code does not reveal every cache, so any dict that the script has left empty counts as one.
-    return found | {id(part) for _, part, fields in parts if issubclass(type(part), dict) and not fields}
-
-
 def report(path: str) -> None:
     notices.warn(
         f"the script has changed {path}, which the initializer had set. Calls now get the script's value, whereas a "

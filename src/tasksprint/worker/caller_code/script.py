@@ -25,7 +25,7 @@ from tasksprint.worker.caller_code.imported_script import ImportedScript, Undoin
 from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, Source
-from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, unpickling, unsendable
+from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
 from tasksprint.worker.pickling.module_locations import SPAWNED
 from tasksprint.worker.pickling.shared_memory import WATCHED, WatchedCopies
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -37,8 +37,6 @@ NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
 RELINKED = b" relinked "  # In a digest, it follows that of an earlier definition which only had other lenders.
-# Among the parts of a global, the key of {lender: {position here: position there}}. A worker of release 0.4 ignores it.
-BORROWED = -3
 
 
 class Definition(NamedTuple):
@@ -175,7 +173,7 @@ class Script:
             raise pickle.UnpicklingError(f"{text}. {unsendable.REMEDY}") from error
 
     def _load(self, name: str) -> Any:
-        unpickler = self.open(self._table[name])
+        unpickler, old = self.open(self._table[name]), self._outdated.pop(name, None)
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
         parts, is_whole, start, earlier = {}, False, len(self._memos), self.classes.filled(name)
         self._depth += 1
@@ -192,21 +190,13 @@ class Script:
             self._memos = self._memos if self._depth else []
             made = () if is_whole else unpickler.memo.copy().values()
             self._finalizable += (each for each in made if hasattr(type(each), "__del__"))
-        lenders = [(self._parts.get(lender, {}), places) for lender, places in parts.pop(BORROWED, {}).items()]
-        borrowed = {here: lent.get(there) for lent, places in lenders for here, there in places.items()}
-        if not self._is_loaded(name) and not self._keep(name, borrowed):
+        if not self._is_loaded(name):
             self.watched.watch(name, parts.pop(WATCHED, ()))
-            self._parts[name] = parts | borrowed | {-1: value}
-        return self.define(name, value)
-
-    def _keep(self, name: str, borrowed: dict[int, Any]) -> bool:
-        """Keep the old copy of a relinked global if it has the very objects that the new one has borrowed."""
-        (earlier, value), digest = self._outdated.get(name, (b"", None)), self._table[name].digest
-        parts = self._parts.get(name, {})
-        is_same = copy_version(earlier) == copy_version(digest) and parts.get(-1) is value
-        if is_same and all(each is parts.get(place, value) for place, each in borrowed.items()):
-            self._loaded[name] = digest, value
-        return self._is_loaded(name)
+            self._parts[name] = parts
+        value = self.define(name, value)
+        if old and copy_version(old[0]) == copy_version(self._table[name].digest):
+            _warn_of_reset(name, old[1], value)
+        return value
 
     def _source(self) -> Source | None:
         return Source(*self.value(SOURCE)) if SOURCE in self._table else None
@@ -301,6 +291,26 @@ class Script:
 def copy_version(digest: bytes) -> bytes:
     """Return the part of a definition's digest that stays the same when its global is relinked."""
     return digest.partition(RELINKED)[0]
+
+
+def _warn_of_reset(name: str, old: Any, new: Any) -> None:
+    """Warn if a relinked global has lost what calls had stored in it.
+
+    Keeping that could be wrong too. The script may have cleared a cache or seeded a generator in the shared part, which
+    leaves no trace if only the calls use them.
+    """
+    from tasksprint.worker.pickling import copy_check
+
+    def is_skipped(part: Any) -> bool:
+        return type(part) is Unsendable or (type(part) is FunctionType and part is not new and _script().has(part))
+
+    text = (
+        f"what earlier calls have stored in the global {name.partition('.')[0]!r} is lost, because it shares a part "
+        "with another global that the script has changed. To keep it, give each its own copy of that part, or make the "
+        "part a global that one of your functions names. To reset it, create the part anew"
+    )
+    if not notices.is_known(text) and copy_check.compare(old, new, is_skipped=is_skipped).lost:
+        notices.warn(text)
 
 
 def _placeholders(value: Any) -> Iterator[Unsendable]:

@@ -79,9 +79,20 @@ def lost_state(original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS) -> lis
     return compare(original, copy, budget=budget).lost
 
 
-def compare(original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS, visit: _Visit | None = None) -> Comparison:
-    """Like `lost_state`, but also say what could not be compared. `visit` gets each pair of objects of one type."""
+def compare(
+    original: Any,
+    copy: Any,
+    *,
+    budget: int = BUDGET_OBJECTS,
+    visit: _Visit | None = None,
+    is_skipped: Callable[[Any], bool] | None = None,
+) -> Comparison:
+    """Like `lost_state`, but also say what could not be compared.
+
+    `visit` gets each pair of objects of one type. `is_skipped` chooses parts of the copy that are not compared.
+    """
     walk = _Walk(budget, visit)
+    walk.is_skipped = is_skipped
     walk.run(original, copy)
     return Comparison(_texts(walk.lost), _texts(walk.opaque), walk.budget >= 0)
 
@@ -228,6 +239,7 @@ class _Walk:
         self.budget, self._is_exact, self._is_ordered = budget, is_exact, is_ordered
         self.lost: list[Path] = []
         self.opaque: list[Path] = []
+        self.is_skipped: Callable[[Any], bool] | None = None
         self._visit = visit
         self._queue: deque[tuple[Any, Any, Path, int]] = deque()
         self._seen: MutableMapping[tuple[int, int], tuple[Any, Any]] = {}  # Keeping the objects reserves their `id`.
@@ -245,7 +257,7 @@ class _Walk:
                 self.opaque.append(self._path)
 
     def _add(self, old: Any, new: Any, path: Path, computed: int = 0) -> None:
-        if old is new:
+        if old is new or (self.is_skipped and self.is_skipped(new)):
             return
         kind = type(old)
         self.budget -= 1

@@ -44,6 +44,10 @@ def warn(text: str) -> None:
             issue_here()
 
 
+def is_known(text: str) -> bool:
+    return text in _known
+
+
 def withdraw(text: str) -> None:
     """Drop a warning that is no longer true, unless it has been sent, and ignore it from now on."""
     _known.add(text)
