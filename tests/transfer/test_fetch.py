@@ -176,6 +176,24 @@ def test_long_idle_connection_does_not_time_out(play: Play, monkeypatch: pytest.
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("is_found", [True, False])
+def test_get_can_be_cancelled_just_as_its_answer_arrives(play: Play, is_found: bool) -> None:
+    async def scenario(supplier: Supplier, fetcher: Fetcher) -> None:
+        requests = []
+        fetcher.fetch = requests.append
+        task = asyncio.create_task(fetcher.get(supplier.server.address, lambda request: None))
+        await asyncio.sleep(0)
+        task.cancel()
+        if is_found:
+            requests[0].on_piece(RESULT, value(b"1"))
+        else:
+            requests[0].on_failed("missing", "no such piece")
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+    run_scenario(play, scenario)
+
+
 def test_cancelled_fetch_stops_the_transfer(play: Play, tmp_path: Path) -> None:
     async def scenario(supplier: Supplier, fetcher: Fetcher) -> None:
         supplier.pieces = {"large": file(tmp_path / "large", noise(200 * limits.CHUNK_BYTES)), "b": value(b"2")}

@@ -420,7 +420,7 @@ async def _run(command: list[str], folder: Path, progress: Write | None = None) 
             on_stderr=(lambda data: progress(data.decode(errors="replace"))) if progress else None,
             on_exit=ended.set_result,
         )
-        return await ended, b"".join(output), child.tail
+        return await asyncio.shield(ended), b"".join(output), child.tail
     except StartError as error:
         return 1, b"", str(error)
     finally:

@@ -159,8 +159,8 @@ class Fetcher:
         wanted = FetchRequest(
             make,
             address,
-            lambda digest, piece: found.set_result(piece),
-            lambda kind, reason: found.set_exception(FetchFailed(kind, reason)),
+            lambda digest, piece: None if found.cancelled() else found.set_result(piece),
+            lambda kind, reason: None if found.cancelled() else found.set_exception(FetchFailed(kind, reason)),
             file,
             **fields,
         )

@@ -200,5 +200,5 @@ async def found(journal: Journal, about: About, pieces: SnapshotChunks, founder:
     written: asyncio.Future[None] = loop.create_future()
     journal.start(loop, lambda write: written.set_result(None), written.set_exception)
     journal.append(1, encoded(records), snapshot=(index, machine.snapshot()))
-    await written
+    await asyncio.shield(written)
     return members
