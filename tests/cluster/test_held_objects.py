@@ -28,6 +28,12 @@ def test_so_does_a_call_on_a_machine_without_the_script(tmp_path, cluster, holde
     check(tmp_path, holder, cluster.address, **cluster.variables)
 
 
+def test_hundreds_of_functions_can_hold_the_registry_that_holds_them(tmp_path):
+    tasks = "".join(f"@app.task\ndef task_{each}(): pass\n" for each in range(300))
+    done = script(tmp_path, SCRIPT.format(definitions=HOLDERS["registry"] + tasks))
+    assert done.stdout.splitlines() == ["[None, 304, None, 306]"] * 2
+
+
 def test_a_part_arrives_even_if_the_initializer_replaces_its_first_holder(tmp_path):
     text = """
         import multiprocessing, tasksprint

@@ -33,6 +33,7 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
+DEEP_LOADS, DEEP_FRAMES = 100, 10_000  # The recursion limit that applies once this many loads are nested.
 NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
@@ -178,7 +179,7 @@ class Script:
         parts, is_whole, start, earlier = {}, False, len(self._memos), self.classes.filled(name)
         self._depth += 1
         try:
-            value = unpickler.load()
+            value = _load_deep(unpickler) if self._depth == DEEP_LOADS else unpickler.load()
             with suppress(EOFError):
                 parts = unpickler.load()
             is_whole = not self._table[name].is_partial
@@ -291,6 +292,16 @@ class Script:
 def copy_version(digest: bytes) -> bytes:
     """Return the part of a definition's digest that stays the same when its global is relinked."""
     return digest.partition(RELINKED)[0]
+
+
+def _load_deep(unpickler: pickle.Unpickler) -> Any:
+    """Load with a higher recursion limit. Loads are nested for each function that holds a registry of the others."""
+    limit = sys.getrecursionlimit()
+    sys.setrecursionlimit(max(limit, DEEP_FRAMES))
+    try:
+        return unpickler.load()
+    finally:
+        sys.setrecursionlimit(limit)
 
 
 def _warn_of_reset(name: str, old: Any, new: Any) -> None:
