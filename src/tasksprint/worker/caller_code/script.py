@@ -34,6 +34,7 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
 DEEP_LOADS, DEEP_FRAMES = 100, 10_000  # The recursion limit that applies once this many loads are nested.
+COMPARED_MAX = 2_000  # The number of parts of a relinked global that are compared with its old copy, each time.
 NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
@@ -174,7 +175,8 @@ class Script:
             raise pickle.UnpicklingError(f"{text}. {unsendable.REMEDY}") from error
 
     def _load(self, name: str) -> Any:
-        unpickler, old = self.open(self._table[name]), self._outdated.pop(name, None)
+        unpickler, (outdated, old) = self.open(self._table[name]), self._outdated.pop(name, (b"", None))
+        old = vars(self.module).get(name, old)  # A call or the initializer may have rebound it.
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
         parts, is_whole, start, earlier = {}, False, len(self._memos), self.classes.filled(name)
         self._depth += 1
@@ -195,8 +197,8 @@ class Script:
             self.watched.watch(name, parts.pop(WATCHED, ()))
             self._parts[name] = parts
         value = self.define(name, value)
-        if old and copy_version(old[0]) == copy_version(self._table[name].digest):
-            _warn_of_reset(name, old[1], value)
+        if copy_version(outdated) == copy_version(self._table[name].digest):
+            _warn_of_reset(name, old, vars(self.module).get(name, value))
         return value
 
     def _source(self) -> Source | None:
@@ -316,11 +318,11 @@ def _warn_of_reset(name: str, old: Any, new: Any) -> None:
         return type(part) is Unsendable or (type(part) is FunctionType and part is not new and _script().has(part))
 
     text = (
-        f"what earlier calls have stored in the global {name.partition('.')[0]!r} is lost, because it shares a part "
-        "with another global that the script has changed. To keep it, give each its own copy of that part, or make the "
-        "part a global that one of your functions names. To reset it, create the part anew"
+        f"what a worker has stored in the global {name.partition('.')[0]!r} is lost, because it shares a part with "
+        "another global that the script has changed or rebound. To keep it, give each its own copy of that part, or "
+        "pass the other one as an argument. To reset it, create the part anew"
     )
-    if not notices.is_known(text) and copy_check.compare(old, new, is_skipped=is_skipped).lost:
+    if not notices.is_known(text) and copy_check.compare(old, new, budget=COMPARED_MAX, is_skipped=is_skipped).lost:
         notices.warn(text)
 
 
