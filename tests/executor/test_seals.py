@@ -10,7 +10,7 @@ from tasksprint.executor.caller_code import seals
 from tasksprint.executor.caller_code.definitions import Subject
 
 SCRIPT = """
-import abc, collections, dataclasses, enum, functools, typing, weakref, numpy
+import abc, collections, dataclasses, datetime, decimal, enum, functools, typing, weakref, numpy
 
 class Point:
     def __init__(self, x): self.x, self.tags = x, [x]
@@ -48,6 +48,7 @@ exec("def rate(): return RATE", other)
 step, points, slotted = counter(), [Point(1), Point(2)], [Slotted()]
 nested = {"a": [1, 2], "b": [3], "c": {"k": 1.5}, "d": {1}, "e": (collections.deque([1, 2]),)}
 ordered, pairs, functions = collections.OrderedDict(a=1, b=1), [Pair([])], [other["rate"], counter]
+times = [datetime.date.min, datetime.datetime.now(datetime.UTC), decimal.Decimal("1.0")]
 flat, table = list(range(2000)), dict.fromkeys(range(2000))
 """
 
@@ -68,6 +69,8 @@ CHANGES = [
     ("nested", "nested['e'][0].rotate()"),
     ("ordered", "ordered.move_to_end('a')"),
     ("pairs", "pairs[0].left.append(1)"),
+    ("times", "times[1] = times[1].replace(fold=1)"),
+    ("times", "times[2] = decimal.Decimal('1.00')"),
     ("flat", "flat[1] = 1.0"),
     ("table", "table[5] = 0"),
     ("step", "step()"),
@@ -114,6 +117,7 @@ def test_a_seal_holds_until_the_pickle_changes(script, name, change):
         "value = [numpy.zeros(2)]",
         "value = {1: bytearray(2)}",
         "value = [[at] for at in range(1000)]",
+        "class Zone(datetime.tzinfo): pass\nvalue = [datetime.time(tzinfo=Zone())]",
         "value = [iter([1, 2])]",
         "value = [Point(1)]; watcher = weakref.ref(value[0])",
         "class Closing:\n def __del__(self): pass\nvalue = [Closing()]",

@@ -32,6 +32,8 @@ _CONTAINERS = _IMMUTABLE | {dict, defaultdict, OrderedDict, Counter, list, set, 
 _FIELD = type(vars(namedtuple("Pair", "first"))["first"])
 _ATOMS = blobs.SIMPLE | {types.CodeType, types.EllipsisType, types.GetSetDescriptorType, types.MemberDescriptorType}
 _ATOMS |= {object, range, re.Pattern, _FIELD, type(vars(abc.ABC)["_abc_impl"]), types.WrapperDescriptorType}
+# These cannot change, except through their `tzinfo`.
+_VALUES = {"decimal.Decimal", *(f"datetime.{each}" for each in ("date", "datetime", "time", "timedelta", "timezone"))}
 _SEPARATOR = (object(),)  # It reveals an item that has moved from one holder to the next.
 
 
@@ -92,6 +94,8 @@ class _Structure:
                     seen |= {id(it): it for it in (part.__globals__, part.__builtins__)}
                     found += self._copied_with(part)
                     entered.append(part)
+                elif layout.library_name(kind) in _VALUES:
+                    found.append(getattr(part, "tzinfo", None))
                 elif kind is types.BuiltinFunctionType:
                     found.append(part.__self__)
                 elif issubclass(kind, type) or (_is_transparent(kind) and not weakref.getweakrefcount(part)):
