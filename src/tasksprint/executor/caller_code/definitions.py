@@ -39,6 +39,7 @@ from tasksprint.worker.pickling.layout import (
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
+_VALUES = blobs.SIMPLE | {tuple}
 Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
 
 
@@ -88,7 +89,8 @@ class Subject:
         items = [*value, *value.values()] if type(value) is dict else value if type(value) in (list, set) else None
         if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
             return {id(value): (0, value)}
-        self.early_keys = hashed_cycles.early_keys(memo := self.memo.copy())
+        memo = {key: entry for key, entry in self.memo.copy().items() if type(entry[1]) not in _VALUES}
+        self.early_keys = hashed_cycles.early_keys(memo)
         return {key: entry for key, entry in memo.items() if is_shareable(entry[1])}
 
     def bases_of(self, part: Any, parts: Parts) -> list[Any]:
@@ -204,7 +206,7 @@ class _DefinitionPickler(pickles.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:
-            return self._overridden(value)
+            return NotImplemented if pickles.is_ordinary(type(value)) else self._overridden(value)
         try:
             if type(value) in (MethodType, BuiltinMethodType) and not isinstance(value.__self__, ModuleType | None):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.
@@ -217,6 +219,8 @@ class _DefinitionPickler(pickles.Pickler):
             return Unsendable, (self._explain(value, error),)
 
     def _overridden(self, value: Any) -> Any:
+        if is_array(value) and value.base is None:
+            return self._array(value)
         reduced, may_be_shared = trial_copies.reduce_state(value), shared_memory.may_be_shared(type(value))
         if may_be_shared and shared_memory.is_mapped(value):
             self._subject.mapped[id(value)] = value
@@ -285,6 +289,9 @@ class _LinkedPickler(_DefinitionPickler):
             super().dump(listed)
 
     def reducer_override(self, value: Any) -> Any:
+        subject = self._subject
+        if pickles.is_ordinary(type(value)) and id(value) not in subject.early_keys:
+            return super().reducer_override(value)
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             if id(value) in self._empty_cells:
                 return internals._make_empty_cell, ()
@@ -293,7 +300,6 @@ class _LinkedPickler(_DefinitionPickler):
         if is_own_dict(value):  # Loading the state restores the link. `is_` is a state setter that does nothing.
             make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
             return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
-        subject = self._subject
         if id(value) in subject.early_keys:
             subject.early_keys.remove(id(value))  # An array of objects may lead back to it unnoticed.
             if (key := hashed_cycles.reduce_key(value, self._late)) is not NotImplemented:

@@ -411,8 +411,9 @@ class ScriptGlobals:
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
         kinds = {type(part) for _, part in parts.values()}
-        bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part, parts)}
-        wanted = {key: part for key, (_, part) in parts.items()} | bases
+        wanted = {key: part for key, (_, part) in parts.items()}
+        arrays = filter(layout.is_array, wanted.values())
+        wanted |= {id(base): base for each in arrays for base in subject.bases_of(each, parts)}
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
         found.generation = self._snapshots.generation if references else 0
         for key in subject.find_lazy(self._snapshots.script) - references.keys():  # They are neither lent nor borrowed.

@@ -37,7 +37,7 @@ def place_of(value: Any) -> Place | None:
         return None
     if len(sys.modules) != len(_indexed):
         _extend()
-    return _public_place(_modules.get(id(value), ""), value)
+    return _public_place(_modules[id(value)], value) if id(value) in _modules else None
 
 
 def _public_place(module: str, value: Any) -> Place | None:

@@ -139,6 +139,15 @@ class Arrays:
         self.spool: Spool | None = None
 
 
+@layout.once_per_class
+def is_ordinary(kind: type) -> bool:
+    """Return whether `pickle` needs no help with the instances of a class. Asking about each one would be slow."""
+    if name := layout.library_name(kind):
+        return name.startswith(("datetime.", "decimal.", "pathlib.")) and not issubclass(kind, BaseException)
+    others = (layout.library_name(it) or str(it.__module__).startswith("tasksprint") for it in kind.__mro__[:-1])
+    return layout.is_open(kind) and not any(others)
+
+
 class Pickler(by_value.Pickler):
     """Pickles a value and records its dependencies in a `Pickled`.
 
@@ -154,7 +163,8 @@ class Pickler(by_value.Pickler):
         self._main = sys.modules["__main__"] if owner is not None else None
 
     def reducer_override(self, value: Any) -> Any:
-        kind = type(value)
+        if type(kind := type(value)) is type and is_ordinary(kind):
+            return NotImplemented
         if kind is Shared:
             return self._shared(value)
         if kind is KeptValue and self._owner is not None and self._owner.owns(value.handle):

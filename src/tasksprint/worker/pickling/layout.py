@@ -161,7 +161,7 @@ def library_name(kind: type) -> str:
 
 
 def is_array(value: Any) -> bool:
-    return type(value) is global_at("numpy", "ndarray")
+    return type(value).__name__ == "ndarray" and type(value) is global_at("numpy", "ndarray")
 
 
 def is_of_executor(kind: type) -> bool:
