@@ -2,6 +2,8 @@
 
 import functools
 import pickle
+import sys
+import types
 
 import pytest
 
@@ -100,3 +102,14 @@ def test_a_method_that_its_name_does_not_lead_to_is_still_sent():
     Local.alias = Local.of_class
     assert copied(super(Derived, Derived()).plain)() == RATE
     assert copied(Local.of_class)() == copied(Local).alias() == "local"
+
+
+def test_no_module_is_searched_for_a_generated_function(monkeypatch):
+    """Werkzeug generates two for each route, and each search takes milliseconds."""
+    asked, lazy = [], types.ModuleType("lazy")
+    lazy.__getattr__ = asked.append
+    monkeypatch.setitem(sys.modules, "lazy", lazy)
+    function = eval("lambda: 7", {})
+    assert pickle.loads(by_value.dumps(function)[0])() == 7
+    assert not (by_value.is_importable(function) or by_value.is_sent_by_name(function))
+    assert "<lambda>" not in asked
