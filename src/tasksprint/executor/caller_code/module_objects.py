@@ -448,9 +448,14 @@ def _flags_of(kind: type) -> frozenset[str]:
 
 def _may_be_marker(value: Any) -> bool:
     """Return whether a library may compare an object by its identity, as lark does with `Shift = Action("Shift")`."""
-    kind: Any = type(value)
-    is_plain = layout.is_open(kind) and kind.__hash__ is object.__hash__ and is_of_library(value)
-    return is_plain and not layout.has_own_pickling(kind) and all(map(layout.is_atom, layout.fields_of(value).values()))
+    if not _is_plain_class(type(value)):
+        return False
+    return is_of_library(value) and all(map(layout.is_atom, layout.fields_of(value).values()))
+
+
+@layout.once_per_class
+def _is_plain_class(kind: Any) -> bool:
+    return layout.is_open(kind) and kind.__hash__ is object.__hash__ and not layout.has_own_pickling(kind)
 
 
 def _marshalled(code: CodeType) -> bytes:

@@ -7,6 +7,7 @@ import os
 import pickle
 import signal
 import sys
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from importlib import import_module
@@ -29,6 +30,7 @@ from tasksprint.worker.pickling import given, layout
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
+REPEATED_PARTS_MAX = 5_000
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 
@@ -149,6 +151,23 @@ def fields_on(routes: Sequence[Route], modules: dict[Any, Any]) -> dict[Route, d
 
 
 def _fingerprints(objects: dict[Route, dict[Any, Any]]) -> Fingerprints:
+    """Return the fingerprints of the fields. A library's objects get None once too many of their parts recur.
+
+    Each table of a database's schema leads to all the others, so that the time would grow with their square.
+    """
     distinct = {id(it): it for each in objects.values() for it in each.values()}  # A leaf may have many holders.
-    known = {key: fingerprint(it) for key, it in distinct.items()}
+    known, seen, repeated = dict[int, int | None].fromkeys(distinct), dict[int, Any](), Counter[type]()
+    for key, each in distinct.items():
+        if callable(each) or not _is_library_leaf(kind := type(each)):
+            known[key] = fingerprint(each)
+        elif repeated[kind] <= REPEATED_PARTS_MAX:
+            known[key] = fingerprint(each, (visited := list[Any]()).append)
+            parts = {id(it): it for it in visited if type(it).__dictoffset__ and not callable(it)}
+            repeated[kind] += len(parts.keys() & seen.keys())
+            seen |= parts
     return {route: {step: known[id(it)] for step, it in each.items()} for route, each in objects.items()}
+
+
+@layout.once_per_class
+def _is_library_leaf(kind: type) -> bool:
+    return bool(layout.library_name(kind)) and layout.is_open(kind) and layout.has_own_pickling(kind)

@@ -11,7 +11,7 @@ calls, so their format must not change.
 from __future__ import annotations
 
 import pickle
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from types import FunctionType, ModuleType
@@ -48,7 +48,8 @@ SET_BY_PYTHON = frozenset([
 ])  # fmt: skip
 DYNAMIC_ACCESS = frozenset(["setattr", "vars", "__dict__"])  # Through these, code can assign any attribute.
 ANY = ""  # The signature for which any object can stand.
-Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
+# The fields of some objects after a fresh import of their modules. None stands for a field that has not been read.
+Fingerprints = dict[Route, dict[Step, int | None]]
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported
 # without their data files, or without their variables. The prefix alone has the names of those.
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
@@ -84,8 +85,11 @@ def is_own_method(kind: type, name: str, value: Any) -> bool:
     return any(type(each) is FunctionType and each.__globals__.get("__name__") == kind.__module__ for each in functions)
 
 
-def fingerprint(value: Any) -> int:
-    """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one."""
+def fingerprint(value: Any, visit: Callable[[Any], None] = lambda _: None) -> int:
+    """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one.
+
+    `visit` is called with the parts of a leaf.
+    """
     kind = type(value)
     if layout.is_atom(value):
         return xxh3_64_intdigest(pickle.dumps(value) if kind is int else ascii(value).encode())
@@ -99,7 +103,7 @@ def fingerprint(value: Any) -> int:
         return fingerprint(tuple(map(fingerprint, functions.values())))
     is_named = issubclass(kind, ModuleType) or callable(value)
     is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
-    digest = trial_copies.digest(value) if is_leaf or layout.is_long(value) else b""
+    digest = trial_copies.digest(value, visit) if is_leaf or layout.is_long(value) else b""
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 

@@ -208,7 +208,7 @@ class ProcessData:
         if graph.REFUSED in here or top[:1] not in there:
             return True
         return any(
-            fingerprint(each) == here[route].get(step) != there[route].get(step)
+            there[route].get(step) != here[route].get(step) == fingerprint(each)
             for route, fields in self._fields(top).items()
             for step, each in fields.items()
             if route in there and _collection((*route, step)) == (*route, step)
@@ -219,7 +219,8 @@ class ProcessData:
         if top not in self._differences and top[0] in self._code.modules:
             fresh, found = self._imported(), self._differences.setdefault(top, {})
             for route, fields in self._fields(top).items():
-                varying = {step: it for step, it in fields.items() if fingerprint(it) != fresh[route].get(step, 0)}
+                known = (step for step in fields if fresh[route].get(step, 0) is not None)
+                varying = {it: fields[it] for it in known if fingerprint(fields[it]) != fresh[route].get(it, 0)}
                 is_uniform = len(set(map(type, fields.values()))) == 1
                 for step, each in varying.items():
                     is_key = type(step) is tuple and step not in fresh[route]

@@ -1,0 +1,30 @@
+"""A fresh import reads each field, except where that would pickle one large graph again and again."""
+
+import os
+
+import pytest
+
+from tasksprint.worker.caller_code import fresh_import
+from tasksprint.worker.caller_code.user_code import UserCode
+
+pytestmark = pytest.mark.integration
+
+SCHEMA = """
+from sqlalchemy import Column, Integer, MetaData, Table
+common = MetaData()
+tables = [Table(str(at), {schema}, Column("id", Integer)) for at in range({count})]
+size = len(tables)
+"""
+
+
+@pytest.mark.parametrize(
+    ("schema", "count", "read"), [("common", 10, [10]), ("MetaData()", 100, [100]), ("common", 100, range(2, 20))]
+)
+def test_only_some_tables_of_a_large_schema_are_read(tmp_path, monkeypatch, schema, count, read):
+    pytest.importorskip("sqlalchemy")
+    (tmp_path / "schema.py").write_text(SCHEMA.format(schema=schema, count=count))
+    monkeypatch.syspath_prepend(tmp_path)
+    fields = fresh_import.read([("schema",), ("schema", "tables")], UserCode(""), os.environ).fields
+    assert fields["schema",]["size"] and fields["schema",]["common"]
+    assert len(fields["schema", "tables"]) == count
+    assert sum(each is not None for each in fields["schema", "tables"].values()) in read
