@@ -180,8 +180,11 @@ def _reduce_table(value: Any, *, is_copied: bool) -> Any:
     return NotImplemented
 
 
-def _reduce_weak(value: Any) -> Any:
-    """Reduce a weak reference or dictionary if it refers to the user's objects, which other globals may hold."""
+def _reduce_weak(value: Any, held: set[int]) -> Any:
+    """Reduce a weak reference or dictionary if it refers to the user's objects, which other globals may hold.
+
+    A proxy may also refer to an object that is `held` by this global. `pickle` would copy that, even if still empty.
+    """
     kind, items = type(value), None
     if kind is weakref.ref or kind in weakref.ProxyTypes:
         referents = [value() if kind is weakref.ref else value.__reduce_ex__.__self__]
@@ -190,9 +193,10 @@ def _reduce_weak(value: Any) -> Any:
         referents = [pair[kind is weakref.WeakValueDictionary] for pair in items]
     else:
         return NotImplemented
-    if not all(has_identity(each) and not library_name(each) for each in map(type, referents)):
-        return NotImplemented
     make = weakref.proxy if kind in weakref.ProxyTypes else kind
+    are_users = all(has_identity(each) and not library_name(each) for each in map(type, referents))
+    if not (are_users or (make is weakref.proxy and id(referents[0]) in held)):
+        return NotImplemented
     return (make, tuple(referents)) if items is None else (make, (), None, None, iter(items))
 
 
@@ -203,6 +207,7 @@ class _DefinitionPickler(pickles.Pickler):
         self._subject: Subject = weakref.proxy(subject)  # A cycle would keep the value's buffers locked.
         super().__init__(*arguments)
         subject.memo = self.memo
+        self._met = set(subject.references)  # The `id` of the libraries' objects so far, among others.
 
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:
@@ -229,7 +234,8 @@ class _DefinitionPickler(pickles.Pickler):
             # Only `_LinkedPickler` lends a ctypes object. The fingerprint needs its contents, for cache keys.
             if not shared_memory.is_of_ctypes(type(value)):
                 reduced = self._lent(value)
-        reduced = _reduce_weak(value) if reduced is NotImplemented else reduced
+        self._met.add(id(value))
+        reduced = _reduce_weak(value, self._met) if reduced is NotImplemented else reduced
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
     def _reduce(self, value: Any) -> Any:
