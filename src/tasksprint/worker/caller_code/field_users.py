@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
 from itertools import starmap
 from types import CodeType
 from typing import Any
@@ -30,12 +30,12 @@ class FieldUsers:
         name = effects.name_of(route[-1])
         return name in names and self.is_meant(route, ((name, owner) for owner in names[name]))
 
-    def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]]) -> bool:
-        """Return whether a field may be one of some names, each with its owner."""
+    def is_meant(self, route: Route, used: Iterable[tuple[Any, Owner]], own: Callable[[], Owner] | None = None) -> bool:
+        """Return whether a field may be one of some names, each with its owner. `own` caches the field's owner."""
         found = {owner for name, owner in used if name == effects.name_of(route[-1])}
         if len(route) == 2 and any(route[0] in each for each in found):  # This saves a search of all modules.
             return True
-        return bool(found) and any(map(partial(owners.are_related, self._owner(route)), found))
+        return bool(found) and any(map(partial(owners.are_related, own() if own else self._owner(route)), found))
 
     def _owner(self, route: Route) -> Owner:
         module, records = str(route[0]), self.records
@@ -52,11 +52,11 @@ class FieldUsers:
 
     def functions(self, route: Route) -> Iterator[Code]:
         """Yield the functions of the modules that may use a field."""
-        name = effects.name_of(route[-1])
+        name, own = effects.name_of(route[-1]), cache(partial(self._owner, route))
         for each in (it for it in self.functions_with(name) if name in it.code.co_names):
             # A module that is not imported yet may take a function from another.
             is_unknown = each.scope["__name__"] not in sys.modules and callable(value_at(route))
-            if is_unknown or self.is_meant(route, owners.mentions(each, {name})):
+            if is_unknown or self.is_meant(route, owners.mentions(each, {name}), own):
                 yield each
 
     def is_used(self, route: Route) -> bool:

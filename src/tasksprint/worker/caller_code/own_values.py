@@ -351,11 +351,10 @@ class OwnValues:
         length, other_length = (len(repr(it) if is_local else os.path.basename(repr(it))) for it in (own, other))
         if abs(length - other_length) > length // 4 and not (type(own) is int and own == os.getpid()):
             return False
-        is_used = self.users.is_used(field.full_route if isinstance(field.step, str) else top)
         is_computed = field.top in self.records.hints.computed
         is_computed |= may_be_changed and self.changes.may_compute_name(field)
         is_loaded = self.users.is_among(top, uses.called) and self.changes.has_setattr(field)
-        if is_loaded or (is_used and is_computed):
+        if is_loaded or (is_computed and self.users.is_used(field.full_route if isinstance(field.step, str) else top)):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True

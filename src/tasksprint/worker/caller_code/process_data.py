@@ -141,6 +141,8 @@ class ProcessData:
 
     def _decide(self, top: Route) -> bool:
         group, links, used = (found := self._group(top)).members, found.links, found.used
+        for each in group if self._varying(top) else ():  # Any return below decides for the whole group.
+            self._decided.setdefault(each, False)
         holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
         if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
             return False
