@@ -1044,3 +1044,33 @@ def test_a_decorated_function_whose_pickle_looks_it_up_in_the_script_comes_from_
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("6\n", "")
+
+
+def test_the_schema_of_many_models_is_pickled_once_for_a_call_and_its_globals_arrive(tmp_path):
+    pytest.importorskip("sqlalchemy")
+    models = "".join(f"class Model{at}(Base): __tablename__ = 't{at}'\n" for at in range(20))
+    text = f"""
+import sqlalchemy as sql, sqlalchemy.orm, tasksprint
+class Counted:
+    def __getstate__(self): print("pickled")
+class Base(sql.orm.DeclarativeBase):
+    metadata = sql.MetaData()
+    @classmethod
+    def check(cls): pass
+    id = sql.Column(sql.Integer, primary_key=True, default=lambda: first)
+{models}
+sql.Table("other", Base.metadata, info={{"counted": Counted()}})
+MODELS, first = Base.__subclasses__(), 0
+def default(model): return model.__table__.c.id.default.arg(None)
+def of_all(): return default(MODELS[9])
+def of_two(): return max(default(Model8), default(Model9))
+if __name__ == "__main__":
+    Model8.check()
+    with tasksprint.Executor(1) as ex:
+        for first, call in enumerate([of_all, of_two, of_all], 1):
+            print("result", ex.submit(call).result())
+"""
+    done = script(tmp_path, text)
+    _, *rounds = done.stdout.split("result")
+    assert ([each.split()[0] for each in rounds], done.stderr) == (["1", "2", "3"], "")
+    assert rounds[1].count("pickled") == 2, "a class whose method the script calls has a fingerprint of its own"

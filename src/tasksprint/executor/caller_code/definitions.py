@@ -43,6 +43,27 @@ _VALUES = blobs.SIMPLE | {tuple}
 Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
 
 
+@dataclass(slots=True)
+class Covered:
+    """What the fingerprints of some classes have covered. Workers import these classes, so no pickle of them is sent.
+
+    Each model of an ORM leads to the records of all others. Only the first fingerprint has those, and the later ones
+    take over its digest and its dependencies.
+    """
+
+    parts: dict[int, Any] = field(default_factory=dict)  # By `id`.
+    digest: bytes = b""
+    names: set[str] = field(default_factory=set)  # The globals that they refer to.
+    is_used: bool = False  # Whether the fingerprint in progress has left out one of the parts.
+
+    def add(self, made: Pickled, memo: Parts) -> None:
+        self.parts |= {key: it for key, (_, it) in memo.items() if has_identity(type(it)) and not callable(it)}
+        earlier, self.digest = self.digest, blobs.checksum(made.digest() + self.digest, [])
+        self.names |= made.names
+        if self.is_used:
+            made.data, made.names, self.is_used = made.data + earlier, self.names.copy(), False
+
+
 @dataclass(slots=True, weakref_slot=True)
 class Subject:
     """A global, and how to pickle it."""
@@ -66,17 +87,19 @@ class Subject:
     early_keys: set[int] = field(default_factory=set)  # See `hashed_cycles`.
     whole_views: dict[int, Any] | None = None  # The first global or part that covers each root, by the root's `id`.
     described: int = 0  # The number of parts that `describe` has been asked about.
+    covered: Covered | None = None  # For a class that a worker imports if it is partial.
     memo: Any = None  # The memo of the latest pickler.
 
     def fingerprint(self) -> Pickled:
         """Return a pickle that has all of the value, and so reveals any change."""
-        try:
-            return self._pickled(_DefinitionPickler)
-        except pickle.PicklingError:
-            if self.is_partial:
-                raise
+        if not self.is_partial:
+            with suppress(pickle.PicklingError):
+                return self._pickled(_DefinitionPickler)
         self.is_partial = True
-        return self._pickled(_DefinitionPickler)
+        made = self._pickled(_DefinitionPickler)
+        if self.covered:
+            self.covered.add(made, self.memo.copy())
+        return made
 
     def linked(self, references: Mapping[int, Any], parts: Parts) -> Pickled:
         """Return the pickle that is sent. Remove from `parts` those that existed only while the value was pickled."""
@@ -212,6 +235,9 @@ class _DefinitionPickler(pickles.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:
             return NotImplemented if pickles.is_ordinary(type(value)) else self._overridden(value)
+        if (covered := self._subject.covered) and id(value) in covered.parts:
+            covered.is_used = True
+            return int, ()
         try:
             if type(value) in (MethodType, BuiltinMethodType) and not isinstance(value.__self__, ModuleType | None):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.

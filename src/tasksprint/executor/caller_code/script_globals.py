@@ -124,6 +124,7 @@ class ScriptGlobals:
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
         self._new_parts: dict[_Global, Parts] = {}
         self._shared = cache(lambda: lenders.shared_parts(snapshots.script))  # It is cleared for each table.
+        self._covered = definitions.Covered()  # By the table in progress.
         self._passed: tuple[dict[str, bytes], Any] = {}, {}  # The latest result of `lines_by_global`, after its key.
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
@@ -141,6 +142,7 @@ class ScriptGlobals:
             return _EMPTY
         with self._lock, ExitStack() as stack:
             stack.callback(self._new_parts.clear)
+            stack.callback(setattr, self, "_covered", definitions.Covered())
             self._shared.cache_clear()
             if (names := list(_namespace())) != list(self._places):
                 self._places = {name: place for place, name in enumerate(names)}
@@ -333,6 +335,9 @@ class ScriptGlobals:
 
     def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
         began_s = time.thread_time()
+        # A worker would take a version that depends on the other classes for the effect of a method.
+        if _is_generated(subject.value) and script_source.methods_called(subject.name) == []:
+            subject.covered = self._covered
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge

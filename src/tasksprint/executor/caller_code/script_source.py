@@ -61,7 +61,13 @@ def guarded_script() -> GuardedScript | None:
 
 def can_import(name: str) -> bool:
     """Return whether a worker may take this global from an import of the script."""
-    return (found := guarded_script()) is not None and found.changes([name]).get(name, ()) is not None
+    return methods_called(name) is not None
+
+
+def methods_called(name: str) -> list[str] | None:
+    """Return the methods of a global whose calls an import would not repeat, or None if it must not be imported."""
+    changes = found.changes([name]).get(name, ([], [])) if (found := guarded_script()) else None
+    return None if changes is None else changes[1]
 
 
 def _changes(name: str, found: list[Effect], replaced: Collection[Path]) -> tuple[list[Any], list[str]] | None:

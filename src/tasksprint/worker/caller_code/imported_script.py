@@ -90,7 +90,7 @@ class ImportedScript:
 
     def graft(self, copy: Any, imported: Any) -> None:
         """Replace the placeholders in a copy by the same parts of an imported global."""
-        for placeholder, original in script_import.graft(copy, imported):
+        for placeholder, original in script_import.graft(copy, imported) if copy is not imported else ():
             self.originals[id(placeholder)] = placeholder, original
             self._use(original)
 
