@@ -41,7 +41,13 @@ with tasksprint.Executor(1, initializer=start) as ex:
 @pytest.mark.warns
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize(
-    ("holder", "order"), [(IN_LIST, "use, other"), (IN_DEFAULT, "use, other"), (IN_DEFAULT, "other, use")]
+    ("holder", "order"),
+    [
+        (IN_LIST, "use, other"),
+        (IN_DEFAULT, "use, other"),
+        (IN_DEFAULT, "other, use"),
+        (f"{IN_DEFAULT}\ndef later(): model", "lambda: other() or later(), use"),
+    ],
 )
 def test_the_script_can_reset_a_part_that_only_calls_change(tmp_path, part, holder, order):
     make, reset, use = PARTS[part]

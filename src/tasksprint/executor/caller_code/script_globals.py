@@ -146,7 +146,12 @@ class ScriptGlobals:
             self._shared.cache_clear()
             if (names := list(_namespace())) != list(self._places):
                 self._places = {name: place for place, name in enumerate(names)}
-            needed = self._reach(roots | changes.names if has_modules else roots, checked)
+            starts, earlier = roots | changes.names if has_modules else roots, len(checked)
+            needed = self._reach(starts, checked)
+            if any(each.is_outdated for each in needed.values()):  # It was checked before the global that resets it.
+                while len(checked) > earlier:
+                    checked.popitem()
+                needed = self._reach(starts, checked)
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
@@ -368,11 +373,10 @@ class ScriptGlobals:
     def _reset_held(self, changed: _Global, checked: Checked) -> None:
         """Reset the held objects in a changed global. A function's are kept if a global with data has them too."""
         for name, held in changed.lenders.items():
-            if HELD not in name or name in checked:
-                continue
-            if not changed.is_code:
+            borrowers = (each for each in self._globals.values() if name in each.lenders)
+            if HELD in name and not changed.is_code:
                 held.is_outdated = True
-            elif all(each.is_code for each in self._globals.values() if name in each.lenders):
+            elif HELD in name and name not in checked and all(each.is_code for each in borrowers):
                 self._globals.pop(name, None)
 
     def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
