@@ -274,13 +274,16 @@ NAMES = Name("a"), Alias("b")
 def test_a_weak_proxy_leads_back_to_the_object_of_a_library_that_holds_it(tmp_path):
     """The JSON provider of a Flask application has such a proxy."""
     text = """
-        import argparse, weakref, tasksprint
+        import argparse, socket, weakref, tasksprint
         app, other = argparse.Namespace(), argparse.Namespace(level=3)
         app.parts, app.level = [weakref.proxy(app), weakref.proxy(other)], 1
+        app.link = socket.socket()
+        app.unused = weakref.proxy(app.link)
         def levels():
             app.level += 1
             return [each.level for each in app.parts]
         with tasksprint.Executor(1) as ex:
             print(ex.submit(levels).result())
+        app.link.close()
     """
     assert script(tmp_path, text).stdout == "[2, 3]\n"

@@ -243,6 +243,7 @@ class _DefinitionPickler(pickles.Pickler):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.
             return self._reduce(value)
         except Exception as error:
+            self._met.discard(id(value))
             if id(value) in self._subject.lazy:
                 return type(None), ()
             self._subject.unsendable.add(id(value))

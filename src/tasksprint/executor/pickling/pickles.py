@@ -163,7 +163,8 @@ class Pickler(by_value.Pickler):
         self._main = sys.modules["__main__"] if owner is not None else None
 
     def reducer_override(self, value: Any) -> Any:
-        if type(kind := type(value)) is type and is_ordinary(kind):
+        # The cache needs a hash, and would keep a local class and its closures alive.
+        if type(kind := type(value)) is type and "<" not in kind.__qualname__ and is_ordinary(kind):
             return NotImplemented
         if kind is Shared:
             return self._shared(value)
