@@ -138,7 +138,10 @@ def check_a_global_shares_parts_with_one_that_an_earlier_call_has_changed(ex):
     ex.submit(lambda: setattr(ELEMENTS.pop(0), "symbol", "D")).result()
     assert ex.submit(lambda: [(each.symbol, each in ELEMENTS) for each in MASS]).result() == [("D", False), ("O", True)]
     ELEMENTS[1] = Element("O")  # The pickle of the list stays the same.
-    assert ex.submit(lambda: [each in ELEMENTS for each in MASS]).result() == [True, False]
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        assert ex.submit(lambda: [each in ELEMENTS for each in MASS]).result() == [True, False]
+    assert ["'MASS' is lost" in str(each.message) for each in caught] == [True]
+    assert ex.submit(lambda: [each.symbol for each in MASS]).result() == ["H", "O"]
 
 
 def check_class_attributes_views_and_closures_share_their_parts(ex):
