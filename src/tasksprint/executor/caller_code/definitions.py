@@ -230,7 +230,7 @@ class _DefinitionPickler(pickles.Pickler):
         self._subject: Subject = weakref.proxy(subject)  # A cycle would keep the value's buffers locked.
         super().__init__(*arguments)
         subject.memo = self.memo
-        self._met = set(subject.references)  # The `id` of the libraries' objects so far, among others.
+        self._met = set(subject.references)  # The `id` of each object to which a weak proxy can refer so far.
 
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:

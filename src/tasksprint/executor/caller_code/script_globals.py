@@ -340,7 +340,8 @@ class ScriptGlobals:
 
     def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
         began_s = time.thread_time()
-        # A worker would take a version that depends on the other classes for the effect of a method.
+        # With `covered`, the version of a class depends on the other classes in the call. If the script calls one of
+        # its methods, a new version would cause a false warning that the method has changed it.
         if _is_generated(subject.value) and script_source.methods_called(subject.name) == []:
             subject.covered = self._covered
         made, name, value = subject.fingerprint(), subject.name, subject.value

@@ -30,7 +30,7 @@ from tasksprint.worker.pickling import given, layout
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
-REPEATED_PARTS_MAX = 5_000
+REPEATED_PARTS_MAX = 5_000  # The limit for each class on parts that an earlier fingerprint has already pickled.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 

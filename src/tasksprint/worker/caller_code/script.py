@@ -33,7 +33,8 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
-DEEP_LOADS, DEEP_FRAMES = 100, 10_000  # The recursion limit that applies once this many loads are nested.
+DEEP_LOADS = 100  # Once this many loads are nested, the recursion limit is raised to DEEP_FRAMES.
+DEEP_FRAMES = 10_000
 COMPARED_MAX = 2_000  # The number of parts of a relinked global that are compared with its old copy, each time.
 NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.

@@ -100,8 +100,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if value.__code__ is _DISPATCHER_CODE and not is_importable(value):
             registry = dict(vars(value)["registry"])
             return functools.singledispatch, (vars(value)["__wrapped__"],), registry, None, None, register_all
-        is_copied = is_of_script(value) or _is_nameless(value)
-        return self._dynamic_function_reduce(value) if is_copied else super().reducer_override(value)
+        return self._dynamic_function_reduce(value) if _is_always_copied(value) else super().reducer_override(value)
 
 
 def dumps(value: Any, pickler: Callable[..., Pickler] = Pickler) -> tuple[bytes, blobs.Buffers]:
@@ -154,19 +153,21 @@ def is_of_script(value: Any) -> bool:
     return getattr(value, "__module__", None) in SCRIPT_NAMES
 
 
-def _is_nameless(value: Any) -> bool:
-    """Return whether `exec` has made a function with a name like "<lambda>". cloudpickle would search every module."""
-    return type(value) is types.FunctionType and value.__module__ is None and "<" in value.__qualname__
+def _is_always_copied(value: Any) -> bool:
+    """Return whether a value belongs to the script, or is a function like "<lambda>" that has no module."""
+    # cloudpickle would search every module for such a function.
+    is_nameless = type(value) is types.FunctionType and value.__module__ is None and "<" in value.__qualname__
+    return is_nameless or is_of_script(value)
 
 
 def is_importable(value: Any) -> bool:
     """Return whether the value can be imported by its name from a module other than the script."""
-    return not (is_of_script(value) or _is_nameless(value)) and internals._lookup_module_and_qualname(value) is not None
+    return not _is_always_copied(value) and internals._lookup_module_and_qualname(value) is not None
 
 
 def is_sent_by_name(value: Any) -> bool:
     """Return whether a class, function or module is importable, and not registered to be pickled by value."""
-    return not (is_of_script(value) or _is_nameless(value)) and bool(internals._should_pickle_by_reference(value))
+    return not _is_always_copied(value) and bool(internals._should_pickle_by_reference(value))
 
 
 class UnpicklableType(pickle.PicklingError, TypeError):
