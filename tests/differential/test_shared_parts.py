@@ -1,7 +1,8 @@
 """Generated scripts whose globals share parts, and change between calls.
 
-The script is the oracle for what a call sees. Each call also marks the objects that it reaches, and as in a process
-pool, those marks must stay in every global that the script has not changed, unless a warning names it.
+The script is the oracle for what a call sees. Most calls also mark the objects that they reach, and as in a process
+pool, those marks must stay in every global that the script has not changed, unless a warning names it. Each loss needs
+a warning of its own, and each warning needs a loss.
 """
 
 import pytest
@@ -10,6 +11,7 @@ from tests.sampling import sampled
 
 SCRIPT = """
 import collections, io, itertools, random, tasksprint, threading, types, warnings
+from tasksprint.worker.pickling import notices
 
 class Plain: pass
 class Slotted: __slots__ = "fields"
@@ -38,15 +40,25 @@ def reach(*roots):
 def shape(*roots):  # A part that has been copied twice is listed twice.
     return [(each["number"], [fields(it)["number"] for it in each["inner"]]) for each in reach(*roots)]
 
-def visit(*roots):
+def marks_of(names):  # This looks only at the globals that the worker already has.
+    loaded = marks_of.__globals__  # With `globals()`, the script would send them all.
+    return {{it: [each["marks"] for each in reach(loaded[it])] for it in names if it in loaded}}
+
+def visit(names, mark, *roots):
+    notices._known.clear()  # Otherwise each warning appears only once.
+    before = marks_of(names)
     for each in reach(*roots):
-        each["marks"] += 1
-    return shape(*roots), [[each["marks"] for each in reach(root)] for root in roots]
+        each["marks"] += mark
+    return shape(*roots), before, marks_of(names)
 
-def is_named(name):
-    return any(f"{{name!r}} is lost" in str(each.message) for each in caught)
+def named(names):
+    texts = [str(each.message) for each in caught]
+    assert all("is lost" in each for each in texts), texts
+    caught.clear(), notices._known.clear()
+    return {{name for name in names if any(f"{{name!r}} is lost" in each for each in texts)}}
 
-def run(names, pool, marks):
+def run(names, pool):
+    marks, unchanged = {{}}, set()
     for _ in range(8):
         pool.append(make(chance.sample(pool, min(len(pool), chance.randrange(3)))))
     space.update((name, make(chance.sample(pool, 2)) if chance.random() < 0.7 else pool.pop()) for name in names)
@@ -63,21 +75,21 @@ def run(names, pool, marks):
             fields(space[name] if action < 0.4 else chance.choice(pool))["number"] = next(numbers)
         else:
             used = chance.sample(names, chance.randint(1, len(names)))
-            seen, counts = ex.submit(eval(f"lambda: visit({{', '.join(used)}})", space)).result()
+            call = eval(f"lambda: visit({{names}}, {{step % 3}}, {{', '.join(used)}})", space)
+            seen, found, left = ex.submit(call).result()
             if seen != shape(*map(space.get, used)):
                 return f"step {{step}}: {{used}} differ from the script's"
-            for name, now in zip(used, counts) if {workers} == 1 else ():
-                if any(new <= old for new, old in zip(now, marks.get(name, ()))) and not is_named(name):
-                    return f"step {{step}}: {{name}} has lost its marks"
-                marks[name] = now
-        marks = {{name: each for name, each in marks.items() if shape(space[name]) == before[name]}}
+            lost, warned = {{it for it in marks if found.get(it) != marks[it]}}, named(names)
+            if {workers} == 1 and not lost & unchanged <= warned <= lost:
+                return f"step {{step}}: {{lost}} have lost marks, and the warnings name {{warned}}"
+            marks, unchanged = left, unchanged.union(used)
+        unchanged = {{name for name in unchanged if shape(space[name]) == before[name]}}
 
 space, numbers = globals(), itertools.count()
-with tasksprint.Executor({workers}) as ex, warnings.catch_warnings(record=True) as caught:
+with tasksprint.Executor({workers}) as ex, warnings.catch_warnings(record=True, action="always") as caught:
     for seed in range({first}, {first} + 40):
         chance = random.Random(seed)
-        print(run([f"g{{seed}}_{{at}}" for at in range(chance.randint(2, 5))], [], {{}}) or "right")
-assert all("is lost" in str(each.message) for each in caught)
+        print(run([f"g{{seed}}_{{at}}" for at in range(chance.randint(2, 5))], []) or "right")
 """
 
 
