@@ -65,8 +65,6 @@ import argparse, concurrent.futures, multiprocessing, sqlite3, sys, lab, taskspr
 class App:
     def __init__(self): self.scale, self.results, self.inner, self.buffer = 1, [], {{"link": None}}, bytearray(1)
 APP, STATE, ITEMS, OPTIONS, SCALE = App(), {{"done": 0, "old": 1}}, [], argparse.Namespace(), 2
-APPS = [App(), App()]
-class Store: table = {{}}
 STATE["long"] = list(range(20_000))
 def set_scale():
     APP.scale = 10
@@ -98,9 +96,6 @@ KEPT = {
     "equal to the script's old value": ("ITEMS.append(1); LATE = 1", "globals().update(LATE=1)", "LATE"),
     "returned by its setter": ("set_scale()", "APP.results.append(1)", "APP.scale"),
     "compiled object": ("APP.buffer[0] = 10", "APP.scale += 1", "APP.buffer"),
-    "item of a list": ("APPS[1].scale = 10", "APPS[0].results.append(1)", "[it.scale for it in APPS]"),
-    "item of a new list": ("APPS[1].scale = 10", "APPS = APPS[::-1]", "sum(it.scale for it in APPS)"),
-    "class attribute": ("Store.table['scale'] = 10", "Store.table['done'] = _", "Store.table.get('scale')"),
     "module's other global": ("lab.link = 5", "lab.box = _", "lab.link"),
 }
 REPLACED = {
@@ -110,9 +105,6 @@ REPLACED = {
     "APP.buffer": ("APP.buffer[0] = 10", "APP.buffer[0] = 7", "APP.buffer[0]"),
     "STATE['scale']": ("STATE['scale'] = 10", "STATE = {}", "STATE.get('scale', 7)"),
     "ITEMS": ("ITEMS.append(1)", "ITEMS[:] = [7]", "ITEMS[0]"),
-    "APPS[...].scale": ("for it in APPS: it.scale = 10", "for it in APPS: it.scale = 7", "APPS[0].scale"),
-    "APPS[...].size": ("APPS[0].size = 10", "APPS[0] = argparse.Namespace()", "getattr(APPS[0], 'size', 7)"),
-    "Store.table": ("Store.table = {1: 10}", "Store.table[1] = 7", "Store.table[1]"),
     "lab.link": ("lab.link = 5", "lab.link = 7", "lab.link"),
 }
 

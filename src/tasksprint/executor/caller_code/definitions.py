@@ -20,7 +20,7 @@ from tasksprint.executor.caller_code import hashed_cycles
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
-from tasksprint.worker.caller_code import initial_parts, owners, script
+from tasksprint.worker.caller_code import owners, script
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import (
@@ -80,7 +80,6 @@ class Subject:
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
-    initial: initial_parts.InitialParts | None = None
     mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
@@ -319,9 +318,6 @@ class _LinkedPickler(_DefinitionPickler):
         listed = {place: part for place, part in parts.values() if part is not value}
         if copies := [each for key, each in self._subject.mapped.items() if key in self._subject.regions]:
             listed[shared_memory.WATCHED] = copies
-        initial = self._subject.initial.listed() if self._subject.initial else {}
-        if initial := {route: each for route, each in initial.items() if id(each) in parts or id(each) in references}:
-            listed[initial_parts.LISTED] = initial
         if listed:
             super().dump(listed)
 

@@ -31,7 +31,6 @@ from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.caller_code.initial_parts import InitialParts
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
@@ -118,7 +117,6 @@ class ScriptGlobals:
         self._set_by_initializer: set[str] = set()
         self._replaced_by_initializer: set[str] = set()  # Those of them that it assigns without reading them first.
         self._initialized: dict[str, Any] = {}  # The globals that it gets. Each is MISSING once it has been rebound.
-        self._initial_parts: dict[str, InitialParts] = {}
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
@@ -158,7 +156,6 @@ class ScriptGlobals:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
                 self._initialized = {name: value_of(name) for name in needed}
-                self._initial_parts = {name: InitialParts(each) for name, each in self._initialized.items()}
                 self._replaced_by_initializer = effects.globals_replaced(map(value_of, needed), _namespace())
             optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
             while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
@@ -339,8 +336,7 @@ class ScriptGlobals:
             if name not in self._class_versions or self._class_versions[name][0]() is not value:
                 self._class_versions[name] = (weakref.ref(value), self._class_versions.get(name, (0, 0))[1] + 1)
             version = self._class_versions[name][1]
-        is_partial = self._globals.get(name, _DELETED).is_partial
-        return Subject(name, value, self._owner, version, is_partial, initial=self._initial_parts.get(name))
+        return Subject(name, value, self._owner, version, self._globals.get(name, _DELETED).is_partial)
 
     def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
         began_s = time.thread_time()

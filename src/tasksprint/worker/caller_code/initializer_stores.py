@@ -8,18 +8,18 @@ allow, so the user gets a warning.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain, islice
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.caller_code.initial_parts import FIELDS_MAX, Entered, locate, walk
 from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 from tasksprint.worker.pickling.module_locations import is_library
 
-DIGESTS_MAX, PICKLE_BYTES = 20, 256 << 10  # The limits for the objects that are compared by their pickles.
+FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared, once in each worker.
+DIGESTS_MAX, PICKLE_BYTES = 20, 256 << 10  # The limits for those that are compared by their pickles.
 
 
 class _Digest(bytes):
@@ -38,90 +38,49 @@ class InitializerStores:
         self._stores: dict[str, dict[Route, Any]] = {}
         # The same for long dicts. Comparing those is slow, so it waits until the script sends their global again.
         self._unread: dict[str, list[Iterator[tuple[Route, Any]]]] = {}
-        # For each global, the worker's copies of those parts with stores that their routes may no longer lead to.
-        self._moving = defaultdict[str, dict[str, Any]](dict)
         self._initializer: Any = None
 
     @contextmanager
     def recording(self, initializer: Any) -> Iterator[None]:
         """Note what the block, which runs the initializer, stores in the globals."""
         before, self._initializer = dict(self._namespace), initializer
-        classes = [name for name, each in before.items() if issubclass(type(each), type)]
-        members = {f"{name}.{key}": each for name in classes for key, each in vars(before[name]).items()}
-        before |= {name: each for name, each in members.items() if self._is_from_script(name, each)}
-        parts = {name: list(walk(value)) for name, value in before.items()}
+        parts = {name: list(_parts(value)) for name, value in before.items()}
         digests = {name: _digests(each) for name, each in parts.items()}
         yield
         # An assignment of the object that a global already has, such as a small number, leaves no other trace.
         assigned = effects.globals_replaced(before.values(), self._namespace)
-        for name in before | self._namespace:
-            if (value := self._value(name)) is MISSING:
-                continue
+        for name, value in self._namespace.copy().items():
             if name in assigned or not (value is before.get(name, MISSING) or self._is_from_script(name, value)):
                 self._stores[name] = {(): before.get(name, MISSING)}
             elif name in parts:
-                self._record(name, parts[name], digests[name])
+                changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
+                self._stores[name], self._unread[name] = changed, []
+                for route, part, fields in parts[name]:
+                    if type(part) in (dict, defaultdict) and len(part) > FIELDS_MAX:
+                        # The copy keeps what calls store later from being taken for the initializer's.
+                        self._unread[name].append(_changes(route, part.copy(), fields))
+                    else:
+                        changed.update(_changes(route, part, fields))
 
-    def _value(self, name: str) -> Any:
-        """Return a global, or a class attribute such as "Model.table"."""
-        top, *rest = name.split(".")
-        return layout.follow(self._namespace.get(top, MISSING), rest)
-
-    def _record(self, name: str, parts: list[Entered], digests: dict[Route, tuple[Any, _Digest]]) -> None:
-        changed: dict[Route, Any] = {at: old for at, (part, old) in digests.items() if not are_alike(old, part)}
-        objects = {route: part for route, (part, _) in digests.items()} | {route: part for route, part, _ in parts}
-        self._stores[name], self._unread[name], holders = changed, [], []
-        for route, part, fields in parts:
-            if type(part) in (dict, defaultdict) and len(part) > FIELDS_MAX:
-                # The copy keeps what calls store later from being taken for the initializer's.
-                self._unread[name].append(_changes(route, part.copy(), fields))
-                holders.append(route)
-            else:
-                changed.update(_changes(route, part, fields))
-        holders += (_split(route)[0] for route in changed)
-        self._moving[name] = {repr(route): objects[route] for route in holders if _has_position(route)}
-
-    def merged(self, name: str, new: Any, listed: Mapping[str, Any], *, is_rebound: bool) -> Any:
-        """Return the value that a global should have, given the script's new version, which this may change.
-
-        `listed` has the copies of the initial parts that are still in that version.
-        """
-        if name not in self._stores:
-            return new
-        own, stores, moving = self._value(name), self._lasting(name), self._moving[name]
-        starts = {_split(route)[0] for route in stores}
-        known, result = set(map(id, [MISSING, *listed.values()])), new
-        holders = {at: (locate(own, moving, at), locate(new, listed, at, known)) for at in starts}
-        for route, old in list(stores.items()):
-            start, last = _split(route)
-            source, holder = holders[start]
-            if holder is MISSING and repr(start) in moving and id(layout.follow(new, start)) in known:
-                continue  # The script has removed the item, and may put it back.
-            ours, theirs = layout.follow(source, last), layout.follow(holder, last)
-            if holder is MISSING or (route and is_rebound and id(holder) not in known) or not are_alike(old, theirs):
-                is_kept = are_alike(ours, layout.follow(new, route) if holder is MISSING else theirs)
-            elif route and not last:
-                is_kept = theirs is ours or trial_copies.overwrite(theirs, ours)
-            else:
-                is_kept, result = True, result if route or own is MISSING else own
-                if last and type(holder) is type(source):
-                    layout.set_field(holder, last[0], ours)
-            if not is_kept:
-                del stores[route]
-                report(name + "".join("[...]" if type(step) is int else layout.step_text(step) for step in route))
-            if holder is not MISSING and (repr(start) in moving or holder is not layout.follow(new, start)):
-                moving[repr(start)] = holder
-        return result
-
-    def _lasting(self, name: str) -> dict[Route, Any]:
-        """Return the stores in a global, except caches. Those may depend on what the script has changed."""
-        stores = self._stores[name]
+    def merged(self, name: str, new: Any, *, is_rebound: bool) -> Any:
+        """Return the value that a global should have, given the script's new version, which this may change."""
+        own, stores = self._namespace.get(name, MISSING), self._stores.get(name, {})
         stores.update(chain(*self._unread.pop(name, ())))
-        if any(stores):
-            holders = [*self._namespace.values(), *{type(part) for _, part, _ in walk(self._value(name))}]
-            caches, start = _caches(holders, self._initializer), name.split(".")
-            self._stores[name] = {at: it for at, it in stores.items() if not _is_in(caches, (*start, *at))}
-        return self._stores[name]
+        if any(stores):  # A cache may depend on what the script changes, and the calls can fill it again.
+            holders = [*self._namespace.values(), *{type(part) for _, part, _ in _parts(own)}]
+            caches = _caches(holders, self._initializer)
+            stores = self._stores[name] = {at: it for at, it in stores.items() if not _is_in(caches, (name, *at))}
+        for route, old in list(stores.items()):
+            ours, theirs, holder = layout.follow(own, route), layout.follow(new, route), layout.follow(new, route[:-1])
+            if holder is MISSING or (route and is_rebound) or not are_alike(old, theirs):
+                if not are_alike(ours, theirs):
+                    del stores[route]
+                    report(name + "".join(map(layout.step_text, route)))
+            elif not route:
+                return new if own is MISSING else own
+            elif type(holder) is type(layout.follow(own, route[:-1])):
+                layout.set_field(holder, route[-1], ours)
+        return new
 
 
 def report(path: str) -> None:
@@ -131,27 +90,35 @@ def report(path: str) -> None:
     )
 
 
-def _split(route: Route) -> tuple[Route, Route]:
-    """Split a store's route into that of its holder and the rest. An item with a position is changed in place."""
-    return (route, ()) if _has_position(route[-1:]) else (route[:-1], route[-1:])
+def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
+    """Yield the containers and the user's objects in a global, with their routes and fields."""
+    waiting: list[tuple[Route, Any]] = [((), value)]
+    seen, left = set(), FIELDS_MAX
+    for route, part in waiting:
+        kind = type(part)
+        is_container, is_tuple = issubclass(kind, dict | list | tuple), issubclass(kind, tuple)
+        # A library's class without a public attribute, such as `argparse.Namespace`, only holds the user's data.
+        is_plain = is_container or not layout.library_name(kind) or all(name[0] == "_" for name in dir(kind))
+        is_entered = is_plain and (is_tuple or layout.is_open(kind))
+        if id(part) not in seen and is_entered and (len(part) if is_container else 1) <= left:
+            seen.add(id(part))
+            yield route, part, (fields := layout.fields_of(part))
+            left -= len(fields)
+            steps = (step for step in fields if is_tuple or not isinstance(step, int))  # A list's items may move.
+            waiting += [((*route, step), fields[step]) for step in steps if not layout.is_atom(fields[step])]
 
 
-def _has_position(route: Route) -> bool:
-    return int in map(type, route)
-
-
-def _digests(parts: list[Entered]) -> dict[Route, tuple[Any, _Digest]]:
-    """Return the arrays and libraries' objects in these parts, whose fields are not compared, with their digests."""
+def _digests(parts: list[tuple[Route, Any, dict[Step, Any]]]) -> dict[Route, _Digest]:
+    """Return the digests of the arrays and libraries' objects in these parts, whose fields are not compared."""
     entered = {id(part) for _, part, _ in parts}
     data = (
         ((*route, step), each)
-        for is_item in (False, True)
         for route, part, fields in parts
         for step, each in fields.items()
-        if id(each) not in entered and isinstance(step, int) == is_item and _is_data(each)
+        if id(each) not in entered and not isinstance(step, int) and _is_data(each)
         if not (isinstance(step, str) and transient.is_internal(type(part), step))
     )
-    return {route: (each, found) for route, each in islice(data, DIGESTS_MAX) if (found := _Digest.of(each))}
+    return {route: found for route, each in islice(data, DIGESTS_MAX) if (found := _Digest.of(each))}
 
 
 def _is_data(value: Any) -> bool:
@@ -164,7 +131,7 @@ def _caches(values: Iterable[Any], initializer: Any) -> set[effects.Path]:
     for value in values:
         is_class = issubclass(type(value), type) and not is_library(str(value.__module__))
         members = [it for base in value.__mro__ for it in vars(base).copy().values()] if is_class else [value]
-        unwrapped = (next(iter(layout.functions_in(it).values()), it) for it in members)
+        unwrapped = (it.fget if type(it) is property else it for it in members)
         functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(str(it.__module__)))
     assigned = defaultdict[str, set[effects.Path]](set)  # By the name of the function.
     for code in (each.__code__ for each in functions):

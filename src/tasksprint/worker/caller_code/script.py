@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.early_instances import EarlyInstances
 from tasksprint.worker.caller_code.imported_script import ImportedScript, Undoing
-from tasksprint.worker.caller_code.initial_parts import LISTED
 from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, Source
@@ -262,11 +261,9 @@ class Script:
         self._outdated.pop(name, None)
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
-            listed = self._parts.get(name, {}).pop(LISTED, {})
-            is_rebound = self._table[name].digest.endswith(REBOUND)
-            value = self.initializer_stores.merged(name, value, listed, is_rebound=is_rebound)
             if "." not in name:  # Otherwise a class or a function holds it.
-                vars(self.module)[name] = value
+                is_rebound = self._table[name].digest.endswith(REBOUND)
+                vars(self.module)[name] = self.initializer_stores.merged(name, value, is_rebound=is_rebound)
             self._fallbacks.clear()
             self._imported.note_copy(name)
         return self._loaded[name][1]
