@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from tests.cluster.running import script
 
 from tasksprint.worker.caller_code import fresh_import
 from tasksprint.worker.caller_code.user_code import UserCode
@@ -28,3 +29,19 @@ def test_only_some_tables_of_a_large_schema_are_read(tmp_path, monkeypatch, sche
     assert fields["schema",]["size"] and fields["schema",]["common"]
     assert len(fields["schema", "tables"]) == count
     assert sum(each is not None for each in fields["schema", "tables"].values()) in read
+
+
+@pytest.mark.parametrize("schema", ["MetaData()", "common"])
+def test_the_last_tables_of_a_large_schema_keep_a_value_of_the_workers_process(tmp_path, schema):
+    pytest.importorskip("sqlalchemy")
+    last = "import os\nglobals().update((f't{each}', each) for each in tables)\n"  # Globals are read before items.
+    last += "".join(f"{it} = Table('{it}', {schema}, comment=str(os.getpid()))\n" for it in ("one", "two"))
+    (tmp_path / "schema.py").write_text(SCHEMA.format(schema="common", count=50) + last)
+    text = """
+        import os, schema, tasksprint
+        def look(): return [each.comment == str(os.getpid()) for each in (schema.one, schema.two)]
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("[True, True]\n", "")

@@ -24,13 +24,13 @@ from tasksprint.worker.caller_code import item_order
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.import_state import ImportState
-from tasksprint.worker.caller_code.object_graph import Fingerprints, fingerprint
+from tasksprint.worker.caller_code.object_graph import Fingerprints, fingerprint, is_library_leaf
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import given, layout
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
-REPEATED_PARTS_MAX = 5_000  # The limit for each class on parts that an earlier fingerprint has already pickled.
+REPEATED_PARTS_MAX = 5_000  # The limit on parts that an earlier fingerprint has already pickled.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 
@@ -60,8 +60,12 @@ def read(
     hash_seed: int = 0,
     state: ImportState | None = None,
     orders: Mapping[Route, list[int]] = {},
+    wanted: Collection[Route] = (),
 ) -> Imported:
-    """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
+    """Import the modules at which the routes start, and return the fields of the objects to which they lead.
+
+    `wanted` has the routes of fields whose fingerprints must not be left out.
+    """
     state, inputs = state or ImportState({}), inputs or ImportInputs(set(code.modules))
     command = [sys.executable, *python_options(), "-P", "-c", _PROGRAM]
     variables = {**environment, "PYTHONHASHSEED": str(hash_seed)}
@@ -73,7 +77,7 @@ def read(
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
             child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
-            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, state, inputs, orders)))
+            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, state, inputs, orders, wanted)))
         return Imported(*pickle.load(child.stdout))
     return Imported()
 
@@ -109,7 +113,7 @@ def _shared(path: Path) -> _Shared:
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    routes, code, sys.argv[:], is_worker, state, inputs, orders = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker, state, inputs, orders, wanted = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
     output, required = os.dup(1), list[str]()
     os.dup2(2, 1)  # A module may print.
@@ -136,7 +140,7 @@ def answer() -> None:
             if items.have_fixed_labels():
                 item_order.arrange(found, labels, orders[route])
     with open(output, "wb") as stream:
-        pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)
+        pickle.dump((_fingerprints(fields_on(routes, modules), wanted) | seen, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
 
 
@@ -150,24 +154,21 @@ def fields_on(routes: Sequence[Route], modules: dict[Any, Any]) -> dict[Route, d
     return objects
 
 
-def _fingerprints(objects: dict[Route, dict[Any, Any]]) -> Fingerprints:
+def _fingerprints(objects: dict[Route, dict[Any, Any]], wanted: Collection[Route]) -> Fingerprints:
     """Return the fingerprints of the fields. A library's objects get None once too many of their parts recur.
 
-    Each table of a database's schema leads to all the others, so that the time would grow with their square.
+    Each table of a database's schema leads to all the others, so that the time would grow with their square. Objects
+    that an earlier one has led to share one limit. The others have one for each class.
     """
     distinct = {id(it): it for each in objects.values() for it in each.values()}  # A leaf may have many holders.
     known, seen, repeated = dict[int, int | None].fromkeys(distinct), dict[int, Any](), Counter[type]()
+    asked = {id(objects.get(it[:-1], {}).get(it[-1])) for it in wanted}
     for key, each in distinct.items():
-        if callable(each) or not _is_library_leaf(kind := type(each)):
+        if callable(each) or not is_library_leaf(kind := type(each)) or key in asked:
             known[key] = fingerprint(each)
-        elif repeated[kind] <= REPEATED_PARTS_MAX:
+        elif repeated[kind := object if key in seen else kind] <= REPEATED_PARTS_MAX:
             known[key] = fingerprint(each, (visited := list[Any]()).append)
             parts = {id(it): it for it in visited if type(it).__dictoffset__ and not callable(it)}
             repeated[kind] += len(parts.keys() & seen.keys())
             seen |= parts
     return {route: {step: known[id(it)] for step, it in each.items()} for route, each in objects.items()}
-
-
-@layout.once_per_class
-def _is_library_leaf(kind: type) -> bool:
-    return bool(layout.library_name(kind)) and layout.is_open(kind) and layout.has_own_pickling(kind)

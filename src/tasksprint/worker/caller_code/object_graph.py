@@ -107,6 +107,11 @@ def fingerprint(value: Any, visit: Callable[[Any], None] = lambda _: None) -> in
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 
+@layout.once_per_class
+def is_library_leaf(kind: type) -> bool:
+    return bool(layout.library_name(kind)) and layout.is_open(kind) and layout.has_own_pickling(kind)
+
+
 class Intent(NamedTuple):
     """What the script's own code does."""
 

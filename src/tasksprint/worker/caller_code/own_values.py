@@ -62,6 +62,8 @@ class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, cache(environment)
         self._imports: dict[tuple[int, ...], Fingerprints] = {}  # By the snapshot's size and the conditions.
+        self._wanted: list[Route] = []  # The fields with a library's object that a fresh import must not leave out.
+        self._widened: set[type] = set()
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
         self._related, self.changes = RelatedValues(code), PossibleChanges(records, code)
         self.users = self.changes.users
@@ -104,6 +106,8 @@ class OwnValues:
         if field.route[0] not in self.code.modules:
             return False
         route, related = field.full_route, self._related
+        if graph.is_library_leaf(type(own)):
+            self._want(field)
         if route[0] in self.in_use and self._outlasts_late_import(field):
             return True
         if self.changes.is_written(field) or related.is_overruled(route):
@@ -141,6 +145,15 @@ class OwnValues:
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
         self._own_fields.update([route] if is_own else ())
         return is_own
+
+    def _want(self, field: Difference) -> None:
+        """Make the fresh imports compare a field. If one has left it out, repeat them, but only once for each class."""
+        kind, steps = type(field.own), [field.step]
+        is_left_out = any(each.get(field.route, {}).get(field.step, 0) is None for each in self._imports.values())
+        if is_left_out and kind not in self._widened:
+            steps = [step for step, each in layout.fields_of(value_at(field.route)).items() if type(each) is kind]
+            self._imports, self._process_data, self._widened = {}, None, self._widened | {kind}
+        self._wanted += ((*field.route, step) for step in steps if not self._imports)
 
     def arrange(self, number: int, container: Any) -> bool:
         """Apply `item_order.arrange`. If the labels can change, a fresh import must show that the order varies."""
@@ -399,6 +412,7 @@ class OwnValues:
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             options["state"] = ImportState(self._assigned_early) if has_state else ImportState({}, libraries=())
             options["orders"] = {self.users.route_of(it): each for it, each in self.records.hints.orders.items()}
+            options["wanted"] = self._wanted
             self._imports[key] = read_once(graph.routes(records), self.code, variables, **options)
         return self._imports[key]
 
