@@ -261,9 +261,9 @@ class Script:
         self._outdated.pop(name, None)
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
+            value = self.initializer_stores.merged(name, value, is_rebound=self._table[name].digest.endswith(REBOUND))
             if "." not in name:  # Otherwise a class or a function holds it.
-                is_rebound = self._table[name].digest.endswith(REBOUND)
-                vars(self.module)[name] = self.initializer_stores.merged(name, value, is_rebound=is_rebound)
+                vars(self.module)[name] = value
             self._fallbacks.clear()
             self._imported.note_copy(name)
         return self._loaded[name][1]

@@ -1,0 +1,62 @@
+"""Finds the attributes and items that the user's functions fill on first use, and so fill again after a reset."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from types import CodeType, FunctionType
+from typing import Any
+
+from tasksprint.worker.pickling import effects, layout
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, COMPUTED_KEY, RESULT, RETURNS, TESTS, Path
+from tasksprint.worker.pickling.module_locations import is_library
+
+
+def among(values: Iterable[Any], initializer: Any) -> set[Path]:
+    """Return the ends of the paths that the user's functions and classes among the values fill on first use."""
+    functions: list[FunctionType] = []
+    for value in values:
+        is_class = issubclass(type(value), type) and not is_library(str(value.__module__))
+        members = [it for base in value.__mro__ for it in vars(base).copy().values()] if is_class else [value]
+        unwrapped = (next(iter(layout.functions_in(it).values()), it) for it in members)
+        functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(str(it.__module__)))
+    uses = {each: list(_uses(each.__code__)) for each in functions}
+    assigned, found = defaultdict[str, set[Path]](set), set[Path]()  # The keys are the names of functions.
+    for function, each in uses.items():
+        assigned[function.__code__.co_name].update(end for action, end in each if action == ASSIGNS)
+    for code, each in ((it.__code__, uses[it]) for it in uses if it is not initializer):
+        used = {end for action, end in each if action == TESTS}
+        for at, (action, end) in enumerate(each):  # A setter may return an attribute too, but only after storing it.
+            if action == RETURNS and (type(end[-1]) is tuple or (ASSIGNS, end) in each[at:]):
+                used.add(end)
+        found.update(*(used & assigned[name] for name in (code.co_name, *code.co_names)))
+    return found
+
+
+def has(caches: set[Path], path: Path) -> bool:
+    return path[-1:] in caches or (*path[-2:-1], COMPUTED_KEY) in caches
+
+
+def _uses(code: CodeType) -> Iterator[tuple[int, Path]]:
+    """Yield the action of each effect and the end of its path, which may lead through a variable or a lookup."""
+    meant, local = dict[Path, Path](), effects.local_variables(code)
+
+    def resolved(path: Path) -> Path:
+        return meant.get(path) or meant.get(path[:1], path[:1]) + path[1:]
+
+    for action, path, _, _, arguments, _ in effects.of(code):
+        keys = [each[0] if type(each[0]) is tuple and not each[1:] else COMPUTED_KEY for each in arguments]
+        if action == ASSIGNS and path[0] in local and not path[1:]:
+            meant.setdefault(path, resolved(arguments[0]) if arguments else path)
+        elif action == CALLS and path in (("getattr",), ("hasattr",)) and keys[1:]:
+            meant[*path, RESULT] = (*arguments[0], keys[1][0])
+        elif action == CALLS and path[-1] in ("get", "setdefault") and keys:
+            meant[*path, RESULT] = item = (*resolved(path[:-1]), keys[0])
+            if path[-1] == "setdefault":
+                yield ASSIGNS, _end(item)
+        else:
+            yield action, _end(resolved(path))
+
+
+def _end(path: Path) -> Path:
+    return path[-2:] if path[-1] == COMPUTED_KEY else path[-1:]
