@@ -14,8 +14,8 @@ from tasksprint.executor.pickling.library_objects import Place, alias_of, name_o
 from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, is_atom, is_open, is_proxy, library_name
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.layout import has_identity, is_atom, is_open, is_proxy, library_name, own_dict
+from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
@@ -129,8 +129,8 @@ def dropped_calls(function: Code) -> list[Effect]:
     return [each for each in function.effects if each.action == effects.DROPS or each[:2] in returned]
 
 
-def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Yield the library and the name of each decorator that keeps a function in a place which cannot be found.
+def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[str, str, str]]:
+    """Yield the library and the name of each decorator that keeps a function in an unknown place, and the function.
 
     The evidence is that it has returned the function unchanged, and that the script never uses that.
     """
@@ -146,10 +146,16 @@ def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[
                 continue
             named = [script.value_of(it) for it in (call.path, *call.arguments) if type(it[0]) is str]
             # The function arrives with an object of the script that keeps it.
-            is_of_library = all(issubclass(type(it), by_value.NAMED) and is_library(str(it.__module__)) for it in named)
-            callee = _library_function(call, script) if is_of_library else None
+            callee = _library_function(call, script) if all(map(_is_imported, named)) else None
             if callee and _library_of(callee) not in COVERED and not any(arguments_stored(call, script)):
-                yield _library_of(callee), f"@{named[0].__name__}"
+                yield _library_of(callee), f"@{named[0].__name__}", each.path[0]
+
+
+def _is_imported(value: Any) -> bool:
+    if issubclass(type(value), by_value.NAMED):
+        return value.__module__ not in SCRIPT_NAMES
+    modules = (each for name, each in sys.modules.copy().items() if may_be_user_module(name))
+    return has_identity(type(value)) and any(it is value for each in modules for it in [*own_dict(each).values()])
 
 
 def _library_function(call: Effect, caller: Code) -> Code | None:

@@ -30,7 +30,8 @@ class ModuleUses:
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
         self.passed: set[str] = set()  # The modules that it uses as values.
-        self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
+        # The libraries that it changes invisibly, each with the function that it calls, and any that this decorates.
+        self.unrepeated: set[tuple[str, str, str]] = set()
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
         self.intercepted: dict[str, list[str]] = {}  # By module. See `library_stores.intercepted`.
 
@@ -102,7 +103,7 @@ class ModuleUses:
             if effect.is_for_effect and (registries := library_stores.registries_of(top)):
                 self.places.update(dict.fromkeys(registries))
             elif library_stores.is_unseen(effect, value, top):
-                self.unrepeated.add((top, value.__name__))
+                self.unrepeated.add((top, value.__name__, ""))
             elif type(value) is FunctionType:
                 self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
 

@@ -93,7 +93,8 @@ class ScriptImports:
         if snapshot or has_loggers:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}
-        for module, function in sorted(script.uses.unrepeated) if self.sends_settings else ():
+        unsent = {each[:2] for each in script.uses.unrepeated if each[2] not in self.snapshots.changes.names}
+        for module, function in sorted(unsent) if self.sends_settings else ():
             unrepeated.setdefault(module, []).append(
                 f"@{module}.{function[1:]}" if "@" in function else f"{module}.{function}"
             )
