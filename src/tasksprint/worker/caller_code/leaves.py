@@ -79,7 +79,7 @@ class Leaves:
             return self._kept(number)
         if lost := _lost_by_pickle(own):
             # If its own copy equals the script's, the only difference is what every copy loses.
-            if is_first and record.is_whole and trial_copies.are_equal(self.copy_of(own), copy):
+            if record.is_whole and trial_copies.are_equal(self.copy_of(own), copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
         if number not in self._own.rewinders:

@@ -30,6 +30,7 @@ from tasksprint.worker.caller_code.missing_rows import MissingRows
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.open_files import OpenFiles
 from tasksprint.worker.caller_code.own_values import OwnValues
+from tasksprint.worker.caller_code.possible_changes import Difference
 from tasksprint.worker.caller_code.reopened_objects import ReopenedObjects
 from tasksprint.worker.caller_code.setup_flags import Flag, SetupFlags
 from tasksprint.worker.caller_code.unasked_imports import import_unasked
@@ -545,9 +546,19 @@ class ModuleState:
             if own is MISSING and not isinstance(step, str) and is_memo(self._own_values.users, holder, value):
                 self.reopened.expect(holder, value, step)
                 is_cache = True
+            if own is MISSING and self._is_added_by_library(holder, step, error):
+                return own
             if not is_cache or step in self._records.snapshot.intent.mentioned:
                 self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
+
+    def _is_added_by_library(self, holder: int, step: Step, error: Unavailable) -> bool:
+        """Return whether a value is pickled as a class attribute that no user code assigns, like an ORM's backref."""
+        name = step[0] if isinstance(step, tuple) else step
+        if not ("AttributeError: type object" in str(error) and str(error).endswith(f" {name!r}")):
+            return False
+        field = Difference(holder, self._own_values.users.route_of(holder), step, MISSING, MISSING)
+        return not (self._own_values.changes.is_written(field) or self._own_values.changes.is_named(field))
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         return is_first and self._own_values.is_own(self._own, holder, step, own, other)
