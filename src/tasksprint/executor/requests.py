@@ -13,7 +13,8 @@ from typing import Any
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caching import cache_key, legacy_cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
-from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
+from tasksprint.executor.caller_code.script_globals import GlobalsTable, ScriptGlobals
+from tasksprint.executor.caller_code.sent_globals import Checked
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.pickles import (

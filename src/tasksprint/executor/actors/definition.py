@@ -10,7 +10,7 @@ from types import CodeType
 from typing import Any
 
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
-from tasksprint.executor.caller_code.script_globals import Checked
+from tasksprint.executor.caller_code.sent_globals import Checked
 from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.worker.actors import steps

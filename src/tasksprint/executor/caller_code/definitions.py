@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import pickle
 import sys
+import threading
 import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -73,7 +75,7 @@ class Subject:
     owner: Owner
     version: int = 0  # It distinguishes a class from earlier ones of the same name.
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
-    has_resource: bool = False  # Whether one of those can be closed, as a connection can.
+    has_resource: bool = False  # Whether one of those can be closed, or it has a condition, as an empty pool does.
     has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
     has_lender: bool = False  # Whether it has a part of another global.
     has_old_lender: bool = False  # Whether such a global was pickled for an earlier call.
@@ -96,7 +98,13 @@ class Subject:
             with suppress(pickle.PicklingError):
                 return self._pickled(_DefinitionPickler)
         self.is_partial = True
-        made = self._pickled(_DefinitionPickler)
+        try:
+            made = self._pickled(_DefinitionPickler)
+        except pickle.PicklingError as error:
+            if type(error.__cause__) is not RuntimeError:
+                raise
+            gc.collect()  # A collection during pickling may have removed entries from a weak dictionary.
+            made = self._pickled(_DefinitionPickler)
         if self.covered:
             self.covered.add(made, self.memo.copy())
         return made
@@ -238,6 +246,7 @@ class _DefinitionPickler(pickles.Pickler):
         if (covered := self._subject.covered) and id(value) in covered.parts:
             covered.is_used = True
             return int, ()
+        self._subject.has_resource |= type(value) is threading.Condition
         try:
             if type(value) in (MethodType, BuiltinMethodType) and not isinstance(value.__self__, ModuleType | None):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.

@@ -19,16 +19,24 @@ from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import cache
-from types import FunctionType
 from typing import Any
 
 import xxhash
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import compiled_arguments, definitions, lenders, script_source, seals
+from tasksprint.executor.caller_code import definitions, lenders, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
+from tasksprint.executor.caller_code.imported_globals import (
+    SourceEntry,
+    included_in,
+    is_as_imported,
+    is_configured_client,
+    is_generated,
+    taken_with_classes,
+)
 from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
+from tasksprint.executor.caller_code.sent_globals import Checked, Global
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -52,44 +60,6 @@ _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
 
 
 @dataclass(slots=True)
-class _Flaws:
-    """What a copy of a global lacks."""
-
-    needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
-    loss: str | None = None  # The path to some state that its pickle leaves out.
-    state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
-
-
-@dataclass(slots=True, eq=False)
-class _Global:
-    """The pickled definition of one global, and the state that detects changes to it."""
-
-    digest: bytes  # The digest of the whole value.
-    version: bytes  # It differs between any two definitions, so that a worker reloads the global.
-    pickled: Pickled
-    # The digest after the value was inspected. That creates a compiled object's `__dict__`, which is in its pickle.
-    inspected: bytes = b""
-    # If each pickling changes the pickle, as with a matplotlib figure: a digest that it does not change, and the parts.
-    steady: tuple[bytes, Parts] | None = None
-    identity: int = 0  # The `id()` of the global's value.
-    # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
-    seal: seals.Seal | None = None
-    checks: int = 0  # How often the value has been pickled with this result.
-    parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
-    shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
-    lenders: dict[str, _Global] = field(default_factory=dict)
-    is_outdated: bool = False  # Whether it is a held object that must be reset with a global that has changed.
-    generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
-    is_code: bool = False  # Whether it is a function or class of the script.
-    is_partial: bool = False  # Whether it has placeholders.
-    has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
-    has_shared_memory: bool = False  # Whether it has an array or a ctypes object in shared memory.
-    is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
-    flaws: _Flaws = field(default_factory=_Flaws)
-    class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
-
-
-@dataclass(slots=True)
 class GlobalsTable:
     """The definitions of the globals that a call may use."""
 
@@ -99,10 +69,8 @@ class GlobalsTable:
     blob: str | int = ""
 
 
-# Globals, by name, whose pickled definitions have already been checked against the script's current values.
-Checked = dict[str, _Global]
 _EMPTY = GlobalsTable()
-_DELETED = _Global(b"", b"0", Pickled(b"", []))
+_DELETED = Global(b"", b"0", Pickled(b"", []))
 
 
 class ScriptGlobals:
@@ -110,7 +78,7 @@ class ScriptGlobals:
 
     def __init__(self, owner: Owner, snapshots: ModuleSnapshots, lock: threading.RLock) -> None:
         self._owner, self._snapshots, self._lock = owner, snapshots, lock
-        self._globals: dict[str, _Global] = {}
+        self._globals: dict[str, Global] = {}
         self._places: dict[str, int] = {}  # The order in which the script has defined its globals.
         self._tables: dict[tuple[frozenset[str], frozenset[str]], GlobalsTable] = {}
         self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
@@ -122,10 +90,10 @@ class ScriptGlobals:
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
-        self._new_parts: dict[_Global, Parts] = {}
+        self._new_parts: dict[Global, Parts] = {}
         self._shared = cache(lambda: lenders.shared_parts(snapshots.script))  # It is cleared for each table.
         self._covered = definitions.Covered()  # By the table in progress.
-        self._passed: tuple[dict[str, bytes], Any] = {}, {}  # The latest result of `lines_by_global`, after its key.
+        self._source = SourceEntry()
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
 
@@ -153,6 +121,7 @@ class ScriptGlobals:
                     checked.popitem()
                 needed = self._reach(starts, checked)
             if initializes:
+                needed |= self._reach(self._models_of(needed, checked), checked)
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
                 self._initialized = {name: value_of(name) for name in needed}
@@ -164,40 +133,27 @@ class ScriptGlobals:
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
-            if has_modules and (source := self._source(needed, initializes=initializes)):
-                optional[SOURCE] = source
+            taken = taken_with_classes(needed, initializes=initializes)
+            code, sent = self._snapshots.script, self._globals.values()
+            if has_modules and (source := self._source.pickled(needed, taken, code, sent, initializes=initializes)):
+                optional[SOURCE] = self._entry(SOURCE, source)
             for name, found in (*needed.items(), *optional.items()):
-                if found.flaws.loss is not None and name not in self._replaced_by_initializer:
+                if found.flaws.loss is not None and name not in self._replaced_by_initializer | taken:
                     self._warn_of_loss(name.partition(HELD)[0], found.flaws.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
-    def _source(self, needed: Checked, *, initializes: bool) -> _Global | None:
-        """Return the definition with which a worker can import the script, or None if it must not.
+    def _models_of(self, needed: Checked, checked: Checked) -> list[str]:
+        """Return the imported classes that hold one of the initializer's clients. It must configure that very one."""
+        clients = {name for name, each in needed.items() if is_configured_client(name, each)}
+        classes = (it for it in self._snapshots.script.in_functions if clients and is_generated(value_of(it)))
+        return [it for it in sorted(classes) if clients & (checked.get(it) or self._check(it, checked)).flaws.includes]
 
-        An initializer may use an imported object before it replaces it, for example to close it.
-        """
-        doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
-        if not doubtful or (source := script_source.guarded_script()) is None:
-            return None
-        classes = {name: each.flaws.needs_import for name, each in needed.items() if _is_generated(value_of(name))}
-        sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
-        data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
-        states = {name: each.flaws.state for name, each in needed.items() if each.flaws.state}
-        codes = [it.__code__ for it in map(value_of, needed if initializes else ()) if type(it) is FunctionType]
-        changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
-        key = {name: each.version for name, each in needed.items() if name.partition(".")[0] in doubtful}
-        if self._passed[0] != key:
-            self._passed = key, compiled_arguments.lines_by_global(source.code, doubtful)
-        setups, passed = source.setups(doubtful), self._passed[1]
-        made = plain((source.marshalled, changes, classes, source.rebound, setups, data, states, passed))
-        return self._entry(SOURCE, replace(made, modules=source.modules))
-
-    def _entry(self, name: str, made: Pickled) -> _Global:
+    def _entry(self, name: str, made: Pickled) -> Global:
         """Return the definition of an entry of the table that is not a global."""
         known, digest = self._globals.get(name), made.digest()
         if known is None or known.digest != digest:
             sent = travelling(replace(made, names=set()), self._owner)
-            known = self._replace(name, _Global(digest, digest, sent))
+            known = self._replace(name, Global(digest, digest, sent))
         return known
 
     def _table(self, needed: Checked, optional: Checked) -> GlobalsTable:
@@ -249,7 +205,7 @@ class ScriptGlobals:
                     checked.setdefault(each, lender)
         return found
 
-    def _is_workers_own(self, name: str, known: _Global) -> bool:
+    def _is_workers_own(self, name: str, known: Global) -> bool:
         """Return whether a global is not sent, because the initializer assigns it a value such as a connection."""
         is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
         return is_own or (known.has_shared_memory and name in self._replaced_by_initializer)
@@ -280,7 +236,7 @@ class ScriptGlobals:
 
     # --- One global ---
 
-    def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> _Global:
+    def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> Global:
         """Return the definition of a global, creating a new one if the value has changed."""
         value, known = value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
@@ -311,18 +267,18 @@ class ScriptGlobals:
         checked[name] = self._replace(name, found)
         return found
 
-    def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
+    def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> Global:
         digest = made.digest()
-        found = _Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
-        found.is_doubtful, found.flaws.state = _is_generated(value), state_of(value) if is_partial else ""
+        found = Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
+        found.is_doubtful, found.flaws.state = is_generated(value), state_of(value) if is_partial else ""
         found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return found
 
     def _is_left_to_import(self, subject: Subject) -> bool:
         """Return whether a global is a class that only an import of the script can create."""
         name, value = subject.name, subject.value
-        is_hollow = _is_generated(value) and script_source.needs_its_body(value)
-        if not is_hollow and not (_is_generated(value) and subject.is_partial):
+        is_hollow = is_generated(value) and script_source.needs_its_body(value)
+        if not is_hollow and not (is_generated(value) and subject.is_partial):
             return False
         if script_source.can_import(name):
             return True
@@ -338,11 +294,11 @@ class ScriptGlobals:
             version = self._class_versions[name][1]
         return Subject(name, value, self._owner, version, self._globals.get(name, _DELETED).is_partial)
 
-    def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
+    def _current(self, subject: Subject, known: Global | None, checked: Checked, *, is_optional: bool) -> Global:
         began_s = time.thread_time()
         # With `covered`, the version of a class depends on the other classes in the call. If the script calls one of
         # its methods, a new version would cause a false warning that the method has changed it.
-        if _is_generated(subject.value) and script_source.methods_called(subject.name) == []:
+        if is_generated(subject.value) and is_as_imported(subject.name):
             subject.covered = self._covered
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
@@ -371,7 +327,7 @@ class ScriptGlobals:
             self._initialized[name], found.version = MISSING, found.version + script.REBOUND
         return found
 
-    def _reset_held(self, changed: _Global, checked: Checked) -> None:
+    def _reset_held(self, changed: Global, checked: Checked) -> None:
         """Reset the held objects in a changed global. A function's are kept if a global with data has them too."""
         for name, held in changed.lenders.items():
             borrowers = (each for each in self._globals.values() if name in each.lenders)
@@ -380,20 +336,20 @@ class ScriptGlobals:
             elif HELD in name and name not in checked and all(each.is_code for each in borrowers):
                 self._globals.pop(name, None)
 
-    def _define(self, subject: Subject, made: Pickled, checked: Checked) -> _Global:
+    def _define(self, subject: Subject, made: Pickled, checked: Checked) -> Global:
         name, value = subject.name, subject.value
         found = self._new(value, made, is_partial=subject.is_partial)
         self._snapshots.sent_globals.add(name)
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
-            found.flaws.needs_import = True
+            found.flaws.needs_import, found.flaws.includes = True, included_in(subject)
         elif seals.stamp(value) is None:
             self._link(subject, found, checked)
         found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
         is_failing = found.is_partial or found.is_doubtful or found.flaws.loss is not None
         if is_failing and not (found.generation or found.class_ref) and (by_name := self._by_name(name, value)):
-            found = _Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
+            found = Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
         found.pickled = travelling(found.pickled, self._owner)
         return found
@@ -403,7 +359,7 @@ class ScriptGlobals:
         origin = self._snapshots.script.origin_of(name, value)
         return origin and pickled(by_value.Call(getattr, *origin), self._owner, lambda: name)
 
-    def _still_borrows(self, known: _Global, checked: Checked) -> bool:
+    def _still_borrows(self, known: Global, checked: Checked) -> bool:
         """Return whether the lenders of a global that is unchanged are unchanged too."""
         for name, lender in known.lenders.items():
             if name in self._in_progress or id(value_of(name)) != lender.identity:
@@ -416,7 +372,7 @@ class ScriptGlobals:
                 return False
         return not known.is_outdated
 
-    def _link(self, subject: Subject, found: _Global, checked: Checked) -> None:
+    def _link(self, subject: Subject, found: Global, checked: Checked) -> None:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
@@ -463,7 +419,7 @@ class ScriptGlobals:
                 return
         self._check_stability(again, own, found, len(whole.data))
 
-    def _check_stability(self, subject: Subject, parts: Parts, found: _Global, size: int) -> None:
+    def _check_stability(self, subject: Subject, parts: Parts, found: Global, size: int) -> None:
         """Give a global a steady digest if each pickling changes its pickle."""
         kinds = {type(part) for _, part in parts.values() if not callable(part)}
         if size > STEADY_BYTES or not any(layout.is_open(each) and layout.has_own_pickling(each) for each in kinds):
@@ -481,9 +437,9 @@ class ScriptGlobals:
             if name not in checked and name not in self._in_progress and value_of(name) is not MISSING:
                 self._check(name, checked)
 
-    def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
+    def _borrow(self, subject: Subject, wanted: set[int], found: Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
-        references, independent = dict[int, Any](), set[_Global]()
+        references, independent = dict[int, Any](), set[Global]()
         for name, lender in checked.items():
             if lender.parts.keys().isdisjoint(wanted) or _borrows(lender, subject.name, independent):
                 continue
@@ -515,17 +471,18 @@ class ScriptGlobals:
                 "changed: submit the calls with one map(), or pass the value as an argument from put()",
             )
 
-    def _check_copy(self, subject: Subject, parts: Parts, found: _Global) -> None:
+    def _check_copy(self, subject: Subject, parts: Parts, found: Global) -> None:
         in_order = (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
-        try:
-            path = trial_copies.first_loss(subject.value, in_order) if subject.name not in self._warned else None
-        except pickle.UnpicklingError:
-            path, found.is_doubtful = None, True
-        if path is None:
-            return
         # The state of a library's client, such as a database engine, is outside it. A new one is as good.
         is_client = subject.has_resource and is_library(type(subject.value).__module__)
-        if is_client and script_source.can_import(subject.name):
+        is_client = is_client and script_source.can_import(subject.name)
+        if subject.name in self._warned and not is_client:
+            return
+        try:
+            path = trial_copies.first_loss(subject.value, in_order)
+        except pickle.UnpicklingError:
+            path, found.is_doubtful = None, True
+        if path is not None and is_client:
             found.pickled = _placeholder(f"{subject.describe(subject.value)} cannot be copied")
             found.parts, found.lenders, found.shared = {}, {}, set()
         else:
@@ -543,7 +500,7 @@ class ScriptGlobals:
             self._warned.add(topic)
             warn_user(text, RuntimeWarning)
 
-    def _replace(self, name: str, found: _Global) -> _Global:
+    def _replace(self, name: str, found: Global) -> Global:
         if self._globals.get(name) is not found:
             self._globals[name] = found
             self._tables.clear()
@@ -575,12 +532,7 @@ def _namespace() -> dict[str, Any]:
     return vars(sys.modules["__main__"])
 
 
-def _is_generated(value: Any) -> bool:
-    is_class = issubclass(type(value), type) and name_in(sys.modules["__main__"], value)
-    return bool(is_class) and by_value.is_generated(value)
-
-
-def _borrows(found: _Global, name: str, independent: set[_Global]) -> bool:
+def _borrows(found: Global, name: str, independent: set[Global]) -> bool:
     """Return whether a global borrows from another, even indirectly. `independent` collects those that do not."""
     others = {*found.lenders.values()} - independent
     if name in found.lenders or any(it not in independent and _borrows(it, name, independent) for it in others):
@@ -589,7 +541,7 @@ def _borrows(found: _Global, name: str, independent: set[_Global]) -> bool:
     return False
 
 
-def _blob(found: _Global) -> bytes | int | None:
+def _blob(found: Global) -> bytes | int | None:
     if found is _DELETED:
         return None
     return found.pickled.data if found.pickled.shared is None else found.pickled.shared.number

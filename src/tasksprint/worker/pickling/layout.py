@@ -27,7 +27,7 @@ from types import (
     WrapperDescriptorType,
 )
 from typing import Any, TypeVar
-from weakref import WeakKeyDictionary, WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from tasksprint.worker.pickling import blobs, by_value, bytecode
 from tasksprint.worker.pickling.module_locations import is_library
@@ -199,6 +199,8 @@ def _name_of(kind: type) -> str:
 def fields_of(value: Any) -> dict[Step, Any]:
     """Return the attributes and items of an object, without running any code of its class."""
     kind = type(value)
+    if kind in WEAK_DICTS and _has_placeholders(value):
+        return {}
     if kind is WeakValueDictionary:
         return {(key,): each for key, each in value.items() if is_atom(key)}
     if kind is WeakKeyDictionary:
@@ -236,6 +238,12 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif kind is partial:
         found.update(enumerate([value.func, value.args, value.keywords]))
     return found
+
+
+def _has_placeholders(weak: Any) -> bool:
+    """Return whether a weak dictionary is a copy that lacks its references. Reading it would import the script."""
+    data = vars(weak).get("data", {}).copy()
+    return not all(issubclass(type(it), ref) for it in (data if type(weak) is WeakKeyDictionary else data.values()))
 
 
 def functions_in(descriptor: Any) -> dict[Step, Any]:

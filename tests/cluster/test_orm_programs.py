@@ -1,0 +1,101 @@
+"""Programs with SQLAlchemy or peewee give the results of a process pool, also on a client that lacks their files."""
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+from tests.cluster.running import script
+
+pytest.importorskip("sqlalchemy")
+pytest.importorskip("peewee")
+
+MODELS = """
+import enum
+from sqlalchemy import Column, Enum, ForeignKey, Integer, QueuePool, Table, create_engine, event, select
+from sqlalchemy.orm import DeclarativeBase, relationship, sessionmaker
+class Colour(enum.Enum): RED = 1
+class Base(DeclarativeBase): pass
+class Keyed: id = Column(Integer, primary_key=True)
+class Owner(Keyed, Base): __tablename__ = "owner"
+link = Table("link", Base.metadata, Column("owner", ForeignKey("owner.id")), Column("pet", ForeignKey("pet.id")))
+class Pet(Keyed, Base):
+    __tablename__, colour, owners = "pet", Column(Enum(Colour)), relationship(Owner, link, backref="pets")
+engine = create_engine("sqlite://", poolclass=QueuePool)
+Session = sessionmaker(engine)
+"""
+COUNT = """
+def count():
+    Base.metadata.create_all(engine)
+    with Session() as session:
+        session.add(Pet(colour=Colour.RED, owners=[Owner()]))
+        return session.query(Owner).join(Owner.pets).count()
+"""
+CLIENT = """
+import peewee
+database = peewee.SqliteDatabase(None)
+class Row(peewee.Model):
+    class Meta: database = database
+def prepare(): database.init(":memory:")
+def count(): return Row.create_table(), Row.create().id, database.get_tables()
+"""
+SCRIPT = """
+import concurrent.futures, multiprocessing, sys, tasksprint
+def prepare(): pass
+{definitions}
+if __name__ == "__main__":
+    {guarded}
+    if sys.argv[1] == "fork":
+        pool = concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork"), prepare)
+    else:
+        pool = tasksprint.Executor(1 if sys.argv[1] == "local" else sys.argv[1], initializer=prepare)
+    with pool:
+        print([pool.submit(each).result() for each in [{calls}]])
+"""
+IMPORT = "from models import *\n"
+PROGRAMS = {  # The definitions, the guarded code and the calls.
+    "mixin": (MODELS + "def make(): return Owner(id=1).id", "Pet()", "make"),
+    "association table": (MODELS + "def join(): return str(select(Pet.id).join(link))", "Pet()", "join, join"),
+    "disposed engine": (MODELS + COUNT, "count(), engine.dispose()", "count, count"),
+    "backref": (IMPORT + "def make(): return Owner().pets == []", "Pet()", "make"),
+    "enum first": (IMPORT + COUNT + "def name(): return Colour.RED.name", "count()", "name, count"),
+    "deferred database": (CLIENT, "prepare()", "count, count"),
+}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("orm"), clients=1) as cluster:
+        yield cluster
+
+
+def run(folder, program, where, **variables):
+    (folder / "models.py").write_text(MODELS)
+    definitions, guarded, calls = program
+    return script(folder, SCRIPT.format(definitions=definitions, guarded=guarded, calls=calls), where, **variables)
+
+
+@pytest.mark.parametrize("program", PROGRAMS.values(), ids=list(PROGRAMS))
+def test_a_program_has_the_result_of_fork_and_no_warning(tmp_path, cluster, program):
+    expected = run(tmp_path, program, "fork").stdout
+    for done in run(tmp_path, program, "local"), run(tmp_path, program, cluster.address, **cluster.variables):
+        assert (done.stdout, done.stderr) == (expected, "")
+
+
+def test_a_global_is_pickled_again_if_a_dict_in_it_has_changed_meanwhile(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        class Collected:  # It acts like the garbage collector on a weak dictionary.
+            def __reduce__(self):
+                STATE.pop("gone", None)
+                return Collected, ()
+        STATE = {"link": sqlite3.connect(":memory:"), "first": Collected(), "gone": 1, "size": 2}
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: STATE["size"]).result())
+    """
+    assert script(tmp_path, text).stdout == "2\n"
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("target", ["Pet, 'before_insert'", "engine, 'connect'"])
+def test_a_warning_names_a_listener_that_a_modules_object_lacks(tmp_path, target):
+    listener = f"@event.listens_for({target})\ndef refuse(*arguments): raise ValueError"
+    done = run(tmp_path, (IMPORT + COUNT + listener, "pass", "count"), "local")
+    assert (done.stdout, done.stderr.count("@sqlalchemy.listens_for does not reach")) == ("[1]\n", 1)
