@@ -9,7 +9,7 @@ class Model:
     def __init__(self): self.rate, self.size, self.memo = 1, None, {{}}
 class Shelf: pass
 {definitions}
-with tasksprint.Executor(1, initializer=lambda: set_up()) as ex:
+with tasksprint.Executor(1, initializer=set_up) as ex:
     for rate in (1, 7, 8):
         {change}
         print(ex.submit(look).result())
@@ -76,3 +76,17 @@ def set_up(): look()
 """
     done = script(tmp_path, SCRIPT.format(definitions=definitions, change="ONE.rate = MANY[0].rate = rate"))
     assert (done.stdout.split(), done.stderr) == (["2", "14", "16"], "")
+
+
+@pytest.mark.parametrize("style", ["hasattr", "getattr", "variable", "get"])
+def test_the_initializers_own_assignment_is_not_taken_for_such_a_cache(tmp_path, style):
+    definitions = f"""
+ONE = Model()
+def cached(it, key):
+    {CACHES[style]}
+def look(): return cached(ONE, 0)
+def set_up(): ONE.new = ONE.size = ONE.memo[0] = 5
+"""
+    text = SCRIPT.format(definitions=definitions, change="ONE.rate = rate")
+    done = script(tmp_path, text)
+    assert (done.stdout.split(), done.stderr) == (["5"] * 3, "")

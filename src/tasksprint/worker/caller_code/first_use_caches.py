@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -12,28 +12,36 @@ from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, COMPUTED_KEY, RES
 from tasksprint.worker.pickling.module_locations import is_library
 
 
-def among(values: Iterable[Any], initializer: Any) -> set[Path]:
-    """Return the ends of the paths that the user's functions and classes among the values fill on first use."""
+def among(values: Iterable[Any], initializer: Any) -> Callable[[Path], bool]:
+    """Return a test for the paths that the user's functions and classes among the values fill on first use.
+
+    A lookup through a variable or a call is weaker evidence than a direct test. It counts only if the function returns
+    the value, and the initializer does not assign it itself.
+    """
     functions: list[FunctionType] = []
     for value in values:
         is_class = issubclass(type(value), type) and not is_library(str(value.__module__))
         members = [it for base in value.__mro__ for it in vars(base).copy().values()] if is_class else [value]
         unwrapped = (next(iter(layout.functions_in(it).values()), it) for it in members)
         functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(str(it.__module__)))
-    uses = {each: list(_uses(each.__code__)) for each in functions}
-    assigned, found = defaultdict[str, set[Path]](set), set[Path]()  # The keys are the names of functions.
-    for function, each in uses.items():
-        assigned[function.__code__.co_name].update(end for action, end in each if action == ASSIGNS)
-    for code, each in ((it.__code__, uses[it]) for it in uses if it is not initializer):
-        used = {end for action, end in each if action == TESTS}
-        for at, (action, end) in enumerate(each):  # A setter may return an attribute too, but only after storing it.
-            if action == RETURNS and (type(end[-1]) is tuple or (ASSIGNS, end) in each[at:]):
-                used.add(end)
-        found.update(*(used & assigned[name] for name in (code.co_name, *code.co_names)))
-    return found
+    codes = [each.__code__ for each in functions]
+    assigned = defaultdict[str, set[Path]](set)  # By the name of the function.
+    for code in codes:
+        assigned[code.co_name].update(end for action, end in _uses(code) if action == ASSIGNS)
+    direct, indirect, start = set[Path](), set[Path](), getattr(initializer, "__code__", None)
+    for code in (each for each in codes if each is not start):
+        stored, uses = set[Path]().union(*(assigned[it] for it in (code.co_name, *code.co_names))), list(_uses(code))
+        for action, path, *_ in effects.of(code):
+            if action == TESTS or (action == RETURNS and type(path[-1]) is tuple):
+                direct |= stored & {_end(path)}
+        for at, (action, end) in enumerate(uses):  # A setter may return an attribute too, but only after storing it.
+            if action == RETURNS and (type(end[-1]) is tuple or (TESTS, end) in uses or (ASSIGNS, end) in uses[at:]):
+                indirect |= stored & {end}
+    own = assigned[start.co_name] if start else set()
+    return lambda path: _has(direct, path) or (_has(indirect, path) and not _has(own, path))
 
 
-def has(caches: set[Path], path: Path) -> bool:
+def _has(caches: set[Path], path: Path) -> bool:
     return path[-1:] in caches or (*path[-2:-1], COMPUTED_KEY) in caches
 
 

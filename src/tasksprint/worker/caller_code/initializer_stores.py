@@ -110,8 +110,8 @@ class InitializerStores:
 
     def _cache_test(self, name: str, parts: Iterable[_Part]) -> Callable[[Route], bool]:
         holders = [*self._namespace.values(), *{type(part) for _, part, _ in parts}]
-        caches = first_use_caches.among(holders, self._initializer)
-        return lambda route: first_use_caches.has(caches, (name.rpartition(".")[2], *route))
+        is_cache = first_use_caches.among(holders, self._initializer)
+        return lambda route: is_cache((name.rpartition(".")[2], *route))
 
     def _report_losses(self, name: str, parts: list[_Part]) -> None:
         """Warn of a store that these new parts lack. An item keeps its stores if another global or a module owns it."""
