@@ -1,11 +1,10 @@
-"""Programs with SQLAlchemy or peewee give the results of a process pool, also on a client that lacks their files."""
+"""Programs with SQLAlchemy give the results of a process pool, also on a client that lacks their files."""
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 pytest.importorskip("sqlalchemy")
-pytest.importorskip("peewee")
 
 MODELS = """
 import enum
@@ -28,14 +27,6 @@ def count():
         session.add(Pet(colour=Colour.RED, owners=[Owner()]))
         return session.query(Owner).join(Owner.pets).count()
 """
-CLIENT = """
-import peewee
-database = peewee.SqliteDatabase(None)
-class Row(peewee.Model):
-    class Meta: database = database
-def prepare(): database.init(":memory:")
-def count(): return Row.create_table(), Row.create().id, database.get_tables()
-"""
 SCRIPT = """
 import concurrent.futures, multiprocessing, sys, tasksprint
 def prepare(): pass
@@ -56,7 +47,6 @@ PROGRAMS = {  # The definitions, the guarded code and the calls.
     "disposed engine": (MODELS + COUNT, "count(), engine.dispose()", "count, count"),
     "backref": (IMPORT + "def make(): return Owner().pets == []", "Pet()", "make"),
     "enum first": (IMPORT + COUNT + "def name(): return Colour.RED.name", "count()", "name, count"),
-    "deferred database": (CLIENT, "prepare()", "count, count"),
 }
 
 
@@ -99,3 +89,11 @@ def test_a_warning_names_a_listener_that_a_modules_object_lacks(tmp_path, target
     listener = f"@event.listens_for({target})\ndef refuse(*arguments): raise ValueError"
     done = run(tmp_path, (IMPORT + COUNT + listener, "pass", "count"), "local")
     assert (done.stdout, done.stderr.count("@sqlalchemy.listens_for does not reach")) == ("[1]\n", 1)
+
+
+@pytest.mark.warns
+def test_an_indirect_change_to_a_table_arrives_with_a_warning(tmp_path):
+    look = "def look(): return Pet.__name__, link.c.keys()"
+    done = run(tmp_path, (MODELS + look, "for it in [link]: it.append_column(Column('age'))", "look"), "local")
+    assert done.stdout == "[('Pet', ['owner', 'pet', 'age'])]\n"
+    assert done.stderr.count("an incomplete copy of 'link'") == 1

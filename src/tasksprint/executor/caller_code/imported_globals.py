@@ -15,9 +15,7 @@ from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.caller_code.sent_globals import Checked, Global
 from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import by_value, effects, layout
-
-_OF_USER_OR_PYTHON = sys.stdlib_module_names | {""}
+from tasksprint.worker.pickling import by_value, effects
 
 
 class SourceEntry:
@@ -65,17 +63,10 @@ def included_in(subject: Subject) -> frozenset[str]:
     return frozenset([*inside, *replaced])
 
 
-def taken_with_classes(needed: Checked, *, initializes: bool) -> set[str]:
-    """Return the parts of imported classes that a worker takes from the import too, because a copy would not do."""
+def taken_with_classes(needed: Checked) -> set[str]:
+    """Return the parts of imported classes that a worker takes from the import too, since their copies lose state."""
     included = needed.keys() & {name for each in needed.values() for name in each.flaws.includes}
-    lossy = {name for name in included if needed[name].flaws.loss is not None and is_as_imported(name)}
-    return lossy | {name for name in included if initializes and is_configured_client(name, needed[name])}
-
-
-def is_configured_client(name: str, found: Global) -> bool:
-    is_client = found.is_partial and not found.is_code and not found.class_ref
-    is_client = is_client and layout.library_name(type(value_of(name))).partition(".")[0] not in _OF_USER_OR_PYTHON
-    return is_client and bool(script_source.methods_called(name))
+    return {name for name in included if needed[name].flaws.loss is not None and is_as_imported(name)}
 
 
 def is_as_imported(name: str) -> bool:

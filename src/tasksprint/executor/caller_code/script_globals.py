@@ -30,7 +30,6 @@ from tasksprint.executor.caller_code.imported_globals import (
     SourceEntry,
     included_in,
     is_as_imported,
-    is_configured_client,
     is_generated,
     taken_with_classes,
 )
@@ -121,7 +120,6 @@ class ScriptGlobals:
                     checked.popitem()
                 needed = self._reach(starts, checked)
             if initializes:
-                needed |= self._reach(self._models_of(needed, checked), checked)
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
                 self._initialized = {name: value_of(name) for name in needed}
@@ -133,7 +131,7 @@ class ScriptGlobals:
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
-            taken = taken_with_classes(needed, initializes=initializes)
+            taken = taken_with_classes(needed)
             code, sent = self._snapshots.script, self._globals.values()
             if has_modules and (source := self._source.pickled(needed, taken, code, sent, initializes=initializes)):
                 optional[SOURCE] = self._entry(SOURCE, source)
@@ -141,12 +139,6 @@ class ScriptGlobals:
                 if found.flaws.loss is not None and name not in self._replaced_by_initializer | taken:
                     self._warn_of_loss(name.partition(HELD)[0], found.flaws.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
-
-    def _models_of(self, needed: Checked, checked: Checked) -> list[str]:
-        """Return the imported classes that hold one of the initializer's clients. It must configure that very one."""
-        clients = {name for name, each in needed.items() if is_configured_client(name, each)}
-        classes = (it for it in self._snapshots.script.in_functions if clients and is_generated(value_of(it)))
-        return [it for it in sorted(classes) if clients & (checked.get(it) or self._check(it, checked)).flaws.includes]
 
     def _entry(self, name: str, made: Pickled) -> Global:
         """Return the definition of an entry of the table that is not a global."""

@@ -15,6 +15,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from copy import deepcopy
 from functools import partial, reduce
 from itertools import islice
 from types import CodeType, FunctionType, ModuleType
@@ -157,7 +158,9 @@ class Script:
         is_imported = self._imported.has_run and top not in self.classes
         is_wanted = top in generated and (is_imported or (generated[top] and not definition.is_optional))
         if is_wanted and (taken := self._take(name)) is not layout.MISSING:
-            return taken
+            if issubclass(type(taken), type) or name != top or not self._report_difference(name, taken):
+                return taken
+            del self._loaded[name]
         try:
             return self._load(name)
         except (MemoryError, ModuleNotFoundError, given.InputFailed):
@@ -201,6 +204,21 @@ class Script:
         if copy_version(outdated) == copy_version(self._table[name].digest):
             _warn_of_reset(name, old, vars(self.module).get(name, value))
         return value
+
+    def _report_difference(self, name: str, imported: Any) -> bool:
+        """Warn and return True if a part of an imported class lacks something that the script's copy has."""
+        from tasksprint.worker.pickling.copy_check import lost_state
+
+        unpickler, lost = self.open(self._table[name]), []
+        unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
+        with suppress(Exception):  # It may lie inside another such part, which has been compared instead.
+            lost = lost_state(unpickler.load(), deepcopy(imported))
+        if lost:
+            notices.warn(
+                f"{name}{lost[0]} is different in an import of the script, so calls get an incomplete copy of {name!r} "
+                "that the imported classes do not share: make the change outside the guard"
+            )
+        return bool(lost)
 
     def _source(self) -> Source | None:
         return Source(*self.value(SOURCE)) if SOURCE in self._table else None

@@ -36,7 +36,8 @@ class Source(NamedTuple):
 
     code: bytes
     changes: Mapping[str, Any]  # The arguments for `TakenGlobal.update`, or None for a global that must not be taken.
-    generated: Mapping[str, bool]  # For each class that a library has helped to create, whether it must be taken.
+    # For each class that a library has helped to create, whether it must be taken. Some of their parts are listed too.
+    generated: Mapping[str, bool]
     rebound: Sequence[str]  # The globals that may be other objects by now.
     setups: Sequence[tuple[str, Route]]  # See `report_setups`.
     class_data: Sequence[str]  # The attributes of the script's classes that are not a library's own.
