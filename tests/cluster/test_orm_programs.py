@@ -41,10 +41,12 @@ if __name__ == "__main__":
         print([pool.submit(each).result() for each in [{calls}]])
 """
 IMPORT = "from models import *\n"
+WEAK = "import weakref\nSTATE = [weakref.WeakKeyDictionary({int: 1})]"  # Its copy has placeholders as keys.
 PROGRAMS = {  # The definitions, the guarded code and the calls.
     "mixin": (MODELS + "def make(): return Owner(id=1).id", "Pet()", "make"),
     "association table": (MODELS + "def join(): return str(select(Pet.id).join(link))", "Pet()", "join, join"),
     "disposed engine": (MODELS + COUNT, "count(), engine.dispose()", "count, count"),
+    "weak cache": (WEAK + MODELS + "def make(): return Owner(id=len(STATE)).id", "pass", "make"),
     "backref": (IMPORT + "def make(): return Owner().pets == []", "Pet()", "make"),
     "enum first": (IMPORT + COUNT + "def name(): return Colour.RED.name", "count()", "name, count"),
 }

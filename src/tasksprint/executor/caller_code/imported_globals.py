@@ -65,8 +65,8 @@ def included_in(subject: Subject) -> frozenset[str]:
 
 def taken_with_classes(needed: Checked) -> set[str]:
     """Return the parts of imported classes that a worker takes from the import too, since their copies lose state."""
-    included = needed.keys() & {name for each in needed.values() for name in each.flaws.includes}
-    return {name for name in included if needed[name].flaws.loss is not None and is_as_imported(name)}
+    lossy = (name for name, each in needed.items() if each.flaws.loss is not None)
+    return {it for it in lossy if any(it in each.flaws.includes for each in needed.values()) and is_as_imported(it)}
 
 
 def is_as_imported(name: str) -> bool:
