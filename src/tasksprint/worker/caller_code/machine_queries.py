@@ -32,7 +32,7 @@ from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, 
 from typing import Any
 
 from tasksprint.worker.caller_code.resolved_paths import Code, needs_no_argument
-from tasksprint.worker.caller_code.statements import Origins, source_of
+from tasksprint.worker.caller_code.statements import Origins, nodes_in, source_of
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.effects import RESULT, Effect
@@ -237,7 +237,7 @@ def _nodes_of(top: Route) -> list[ast.AST]:
     for statement in source_of(str(top[0])).statements.get(top[1], ()):
         for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
             if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
-                found += ast.walk(part)
+                found += nodes_in(part)
             elif part.decorator_list and type(layout.value_at((*top, part.name))) is not FunctionType:
-                found += ast.walk(part.args)  # Release 0.4 keeps a static method's defaults, but not a plain one's.
+                found += nodes_in(part.args)  # Release 0.4 keeps a static method's defaults, but not a plain one's.
     return found

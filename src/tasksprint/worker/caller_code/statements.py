@@ -16,14 +16,16 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import Route
 
-_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+_DEFINITIONS = (*_FUNCTIONS, ast.ClassDef)
 _COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 _SCOPES = (*_DEFINITIONS, ast.Lambda, *_COMPREHENSIONS)
+_BLOCKS = ("body", "cases", "finalbody", "handlers", "orelse")  # The fields that lead to further statements.
 Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
 class Source(NamedTuple):
-    """A module's source. The names of local variables and of classes' attributes are blank, unlike those of globals."""
+    """A module's source. Read it with `nodes_in`."""
 
     tree: ast.Module | None  # None if it cannot be read.
     origins: Origins
@@ -81,10 +83,10 @@ def _all_links(module: str) -> Iterator[Link]:
                 yield module, node.id
 
     for statement in body:
-        nodes, uncalled = list(_at_import(statement)), dict(definitions)
+        nodes, uncalled = nodes_in(statement, at_import=True), dict(definitions)
         for node in nodes:
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in uncalled:
-                nodes += ast.walk(uncalled.pop(node.func.id))
+                nodes += nodes_in(uncalled.pop(node.func.id))
         bound: set[Route] = {(module, name) for name in _bound_by(statement)}
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
         inputs = set(globals_in(ast.walk(value) if value else ()))
@@ -93,13 +95,6 @@ def _all_links(module: str) -> Iterator[Link]:
         start = min(it.lineno for it in [statement, *decorators]), statement.col_offset
         end = statement.end_lineno, statement.end_col_offset
         yield Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, (start, end))
-
-
-def _at_import(node: ast.AST) -> Iterator[ast.AST]:
-    yield node
-    is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    for child in _children(node):
-        yield from () if is_function and isinstance(child, ast.stmt) else _at_import(child)
 
 
 def source_of(module: str) -> Source:
@@ -115,18 +110,26 @@ def _parsed(file: str | None, package: str | None, changed_ns: int | None) -> So
     """`changed_ns` is only part of the cache key."""
     with suppress(SyntaxError, ValueError):
         tree, statements = ast.parse(Path(file).read_bytes() if file else ""), dict[Any, list[ast.stmt]]()
-        nodes = _blank_local_names(tree)
+        nodes_in(tree, at_import=True)  # `_bound_by` needs the blank names.
         for statement in tree.body:
             for name in set(_bound_by(statement)):
                 statements.setdefault(name, []).append(statement)
-        return Source(tree, dict(_origins(nodes, package)), statements)
+        return Source(tree, dict(_origins(tree, package)), statements)
     return Source(None, {}, {})
 
 
-def _blank_local_names(tree: ast.Module) -> list[ast.AST]:
-    """Return all nodes, to save the caller a walk."""
-    children = cache(_children)
-    waiting: list[tuple[ast.AST, set[str]]] = [(tree, set())]
+def nodes_in(root: ast.AST, *, at_import: bool = False) -> list[ast.AST]:
+    """Return a node and its descendants, after blanking the names of local variables and of classes' attributes.
+
+    With `at_import`, leave out the bodies of functions. They are most of a module, and few of them are ever needed.
+    """
+
+    @cache
+    def children(node: ast.AST) -> list[ast.AST]:
+        is_skipped = at_import and isinstance(node, _FUNCTIONS)
+        return [each for each in _children(node) if not (is_skipped and isinstance(each, ast.stmt))]
+
+    waiting: list[tuple[ast.AST, set[str]]] = [(root, set())]
     for node, local in waiting:
         inner = local
         if isinstance(node, ast.Name) and node.id in local:
@@ -156,8 +159,9 @@ def _children(node: ast.AST) -> list[ast.AST]:
     return [] if type(node) in (ast.Name, ast.Constant) else [it for it in ast.iter_child_nodes(node) if it._fields]
 
 
-def _origins(nodes: list[ast.AST], package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
-    for node in nodes:
+def _origins(tree: ast.AST, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
+    for node in (waiting := [tree]):
+        waiting += (it for name in node._fields if name in _BLOCKS for it in getattr(node, name))
         for each in node.names if isinstance(node, ast.Import) else ():
             name = each.name if each.asname else each.name.partition(".")[0]
             yield each.asname or name, (name, "")
