@@ -91,6 +91,15 @@ def plugins(scale: int, setup: str = "pass") -> Files:
     return parts | program(module, "load() or len(Item.__subclasses__())", setup=setup)
 
 
+def late_imports(scale: int) -> Files:
+    """A call imports many modules one by one, after the script has changed many objects."""
+    parts = numbered_modules("SIZE = 1", 100)
+    items = f"ITEMS = [[Item([]) for _ in range(100)] for _ in range({20 * scale})]\n"
+    change = "def change():\n    for row in ITEMS:\n        for each in row: each.is_changed = True\n"
+    load = "def load():\n" + repeated("    import part#", len(parts))
+    return parts | program(ITEM + items + change + load, "load()", setup="lab.change(); lab.load()")
+
+
 SHAPES: dict[str, Callable[[int], Files]] = {
     "empty": lambda scale: program(),
     "long-script": long_script,
@@ -99,6 +108,7 @@ SHAPES: dict[str, Callable[[int], Files]] = {
     "objects-with-ids": objects_with_ids,
     "changed-keys": changed_keys,
     "linked-list": linked_list,
+    "late-imports": late_imports,
     "plugins": plugins,
     "loaded-plugins": lambda scale: plugins(scale, "lab.load()"),
 }

@@ -300,3 +300,44 @@ def test_workers_that_start_together_share_one_fresh_import(tmp_path, reading):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True True True 1\n", "")
+
+
+@pytest.mark.parametrize("holder", ["Box()", "types.SimpleNamespace()", "Slotted()", "Box"])
+def test_each_import_in_a_call_sees_the_earlier_imports_and_leaves_the_scripts_state(tmp_path, holder):
+    lab = f"import types\nclass Box: pass\nclass Slotted: __slots__ = 'old', 'new', 'last'\nBOX, ROWS = {holder}, [0]\n"
+    lab += "BOX.old = 0\ndef state(): return ROWS[:], [it for it in ('old', 'new', 'last') if hasattr(BOX, it)]"
+    (tmp_path / "lab.py").write_text(lab)
+    for name in ("first", "second"):  # A cached result is not compared after the import.
+        seen = "@functools.cache\ndef seen(_): return lab.state()\nseen(0)"
+        (tmp_path / f"{name}.py").write_text(f"import functools, lab\n{seen}\nlab.ROWS.append(1)\nlab.BOX.last = 1")
+    text = """
+        import lab, first as _, second as _, tasksprint
+        del lab.BOX.old, lab.BOX.last
+        lab.BOX.new, lab.ROWS[:] = 1, [2]
+        def look():
+            lab.state()
+            import first, second
+            return first.seen(0), second.seen(0), lab.state()
+        with tasksprint.Executor(1) as ex: print(ex.submit(look).result(), look(), sep="\\n")
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(([0], ['old']), ([0, 1], ['old', 'last']), ([2], ['new']))\n" * 2, "")
+
+
+@pytest.mark.parametrize("order", ["KEY = Key(); RANKS = {KEY: 1}", "RANKS = {Key(): 1}; (KEY,) = RANKS"])
+@pytest.mark.parametrize("slots", ["", "__slots__ = 'name'"])
+def test_a_key_that_the_script_has_renamed_is_found_during_and_after_an_import(tmp_path, order, slots):
+    key = f"class Key:\n {slots}\n def __init__(self): self.name = 'old'\n def __hash__(self): return hash(self.name)\n"
+    (tmp_path / "lab.py").write_text(f"{key}{order}\ndef rank():\n import late\n return late.rank(0)")
+    rank = "@functools.cache\ndef rank(_): return lab.RANKS[lab.KEY]\nrank(0)"
+    (tmp_path / "late.py").write_text(f"import functools, lab\n{rank}")
+    text = """
+        import lab, late as _, tasksprint
+        lab.RANKS.clear()
+        lab.KEY.name = "new"
+        lab.RANKS[lab.KEY] = 2
+        def look(): return lab.rank(), lab.RANKS.get(lab.KEY)
+        with tasksprint.Executor(1) as ex: print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(1, 2)\n", "")

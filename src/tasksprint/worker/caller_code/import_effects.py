@@ -29,36 +29,56 @@ class ImportEffects:
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         The objects of the `kept` packages are not rewound.
         """
-        own = self._own
-        values = {number: own.objects[number] for number in own.originals if number in own.objects}
-        # A call may import many modules, so the objects that nothing has changed must cost little.
-        known = {number: it for number in values if isinstance(it := own.rewinders.get(number), dict)}
-        before = {number: layout.fields_again(value, known.get(number, {})) for number, value in values.items()}
-        changed = {id(values[number]) for number, fields in known.items() if fields is not before[number]}
+        own, (plain, others) = self._own, self._compared()
+        # A call may import hundreds of modules. Copying a plain object takes less time than looking for changes in it.
+        copies = [each.copy() for each in plain.values()]
+        known = {number: it for number in others if isinstance(it := own.rewinders.get(number), dict)}
+        before = {number: layout.fields_again(value, known.get(number, {})) for number, value in others.items()}
+        changed = {id(others[number]) for number, fields in known.items() if fields is not before[number]}
         leaves = [number for number, record in own.applied.items() if record.kind == graph.LEAF]
         restorers = list(map(self._restorer, leaves))
-        rewound = [number for number in [*leaves, *values] if rewinds and number in own.rewinders]
+        rewound = [number for number in [*leaves, *others, *plain] if rewinds and number in own.rewinders]
         rewound = [number for number in rewound if not kept or self._package_of(number) not in kept]
         # A library has a record for each global, and the earliest has seen none of the script's changes.
         for number in reversed(rewound):
-            if number in known and id(values[number]) in changed:
+            if callable(state := own.rewinders[number]):
+                state()
+            elif state is not None and number in plain:
+                _refill(plain[number], state.values() if type(plain[number]) is list else state)
+            elif number in known and id(others[number]) in changed:
                 # Keep the added built-ins. The import may need them, and the code that added them does not run here.
-                added = vars(builtins) if values[number] is builtins else {}
+                added = vars(builtins) if others[number] is builtins else {}
                 self._put_back(number, added | known[number])
-            elif callable(rewind := own.rewinders[number]):
-                rewind()
         was_rewound, self.is_rewound = self.is_rewound, self.is_rewound or rewinds
         try:
             yield
         finally:
             self.is_rewound = was_rewound
-            after = {number: layout.fields_again(value, before[number]) for number, value in values.items()}
+            after = {number: layout.fields_again(value, before[number]) for number, value in others.items()}
+            imported = after | {number: dict(enumerate(it) if type(it) is list else it) for number, it in plain.items()}
             for number in rewound:
-                own.remember(number, after.get(number))
+                own.remember(number, imported.get(number))
+            for each, copy in zip(plain.values(), copies, strict=True):
+                _refill(each, copy)
             for restorer in filter(None, restorers):
                 restorer()
-            for number in (it for it, fields in after.items() if fields is not before[it]):
+            for number in (it for it in reversed(after) if after[it] is not before[it]):
                 self.restore(number, before[number])
+
+    def _compared(self) -> tuple[dict[int, Any], dict[int, Any]]:
+        """Return the list or the `__dict__` of each *plain* object, for which that is all state, and the others.
+
+        Dicts come first among the others. `undone` fills them last, when their keys have the right hashes.
+        """
+        own, plain, others = self._own, dict[int, Any](), dict[int, Any]()
+        for number in filter(own.objects.__contains__, own.originals):
+            kind = type(value := own.objects[number])
+            is_whole = own.records[number].is_whole and not own.unsent.get(number)
+            if is_whole and (kind is list or layout.has_only_attributes(kind)):
+                plain[number] = value if kind is list else layout.own_dict(value)
+            else:
+                others[number] = value
+        return plain, dict(sorted(others.items(), key=lambda it: not issubclass(type(it[1]), dict)))
 
     @contextmanager
     def not_doubled(self) -> Iterator[None]:
@@ -124,3 +144,13 @@ class ImportEffects:
     def end_rewinding(self) -> None:
         """Let later imports see the present state, because all imports at the top of the script have run."""
         self._own.rewinders = dict.fromkeys(self._own.rewinders)
+
+
+def _refill(container: Any, items: Any) -> None:
+    """Replace the contents of a list or a dict, without a moment at which another thread would find it empty."""
+    if type(container) is list:
+        container[:] = items
+        return
+    container.update(items)
+    for name in container.keys() - items.keys() if len(container) != len(items) else ():
+        del container[name]

@@ -198,7 +198,8 @@ def _name_of(kind: type) -> str:
 
 def fields_of(value: Any) -> dict[Step, Any]:
     """Return the attributes and items of an object, without running any code of its class."""
-    kind = type(value)
+    if has_only_attributes(kind := type(value)):
+        return dict(own_dict(value))
     if kind in WEAK_DICTS and _has_placeholders(value):
         return {}
     if kind is WeakValueDictionary:
@@ -280,22 +281,17 @@ def _set_default(kind: type, name: str, new: Any) -> None:
 
 
 def fields_again(value: Any, earlier: dict[Step, Any]) -> dict[Step, Any]:
-    """Like `fields_of`, but return `earlier` itself if nothing has changed. That is much faster for common objects."""
-    if (kind := type(value)) is list:
-        is_same = len(value) == len(earlier) and all(map(is_, value, earlier.values()))
-    elif is_same := kind is dict or kind is ModuleType or _has_only_attributes(kind) or _is_plain_class(value):
-        parts = value if kind is dict else own_dict(value)
-        is_same = all(map(is_, parts.values(), earlier.values()))
-        is_same = is_same and list(zip(parts) if kind is dict else parts) == list(earlier)
+    """Like `fields_of`, but return `earlier` itself if nothing has changed. That is much faster for a namespace."""
+    kind, parts = type(value), value if type(value) is dict else own_dict(value)
+    is_same = kind in (dict, ModuleType) or (kind is type and not _generated_constructor(parts))
+    is_same = is_same and all(map(is_, parts.values(), earlier.values()))
+    is_same = is_same and list(zip(parts) if kind is dict else parts) == list(earlier)
     return earlier if is_same or not changed_steps(earlier, found := fields_of(value)) else found
 
 
-def _is_plain_class(value: Any) -> bool:
-    return type(value) is type and not _generated_constructor(own_dict(value))
-
-
 @once_per_class
-def _has_only_attributes(kind: type) -> bool:
+def has_only_attributes(kind: type) -> bool:
+    """Return whether the `__dict__` of an instance is all of its state."""
     return is_open(kind) and not (_slots(kind) or issubclass(kind, (dict, list, *WEAK_DICTS)))
 
 
