@@ -267,8 +267,10 @@ class ModuleState:
     def _obtain(self, number: int) -> Any:
         """Return the object for a record, in the script's state. Raise `Unavailable` if there is none."""
         self._find(number)
-        if number not in self._objects and self._records[number].kind == graph.OBJECT:
-            self._obstacle(number)  # This compares the modules that own its parts, and one of them may need it too.
+        is_new = number not in self._objects and self._records[number].kind == graph.OBJECT
+        # This compares the modules that own its parts and its class, and one of them may need it too.
+        if is_new and not self._obstacle(number) and number not in self._objects:
+            self._find(self._records[number].content)
         if number in self._applied:
             if number not in self._objects:
                 raise Unavailable("it contains itself")
@@ -527,6 +529,8 @@ class ModuleState:
                 self._own.bind(number, own)
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
+            if is_first and self._is_found_only_here(number, holder, step, own):
+                self._own.bind(number, own)
         if number not in self._objects or self._objects[number] is not own:
             is_unchanged = record.kind == graph.OPAQUE and record.is_whole and (is_first or number not in self._objects)
             is_unchanged &= not (self._files.differs(number, own) or self._own.are_reordered(number, own))
@@ -546,19 +550,31 @@ class ModuleState:
             if own is MISSING and not isinstance(step, str) and is_memo(self._own_values.users, holder, value):
                 self.reopened.expect(holder, value, step)
                 is_cache = True
-            if own is MISSING and self._is_added_by_library(holder, step, error):
+            if own is MISSING and self._is_added_on_demand(holder, step, error):
                 return own
             if not is_cache or step in self._records.snapshot.intent.mentioned:
                 self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
-    def _is_added_by_library(self, holder: int, step: Step, error: Unavailable) -> bool:
-        """Return whether a value is pickled as a class attribute that no user code assigns, like an ORM's backref."""
-        name = step[0] if isinstance(step, tuple) else step
-        if not ("AttributeError: type object" in str(error) and str(error).endswith(f" {name!r}")):
+    def _is_found_only_here(self, number: int, holder: int, step: Step, own: Any) -> bool:
+        """Return whether a module's global is an object that has no copy, and is missing where its record says."""
+        record = self._records[number]
+        if record.kind != graph.OBJECT or record.parent < 0 or self._records[holder].kind != graph.ROOT:
             return False
+        # Looking for an obstacle may compare another module, and find the object there.
+        is_missing = self._can_stand_for(record, own) and self._obstacle(number) and number not in self._objects
+        return bool(is_missing) and self._is_untouched(holder, step, self._own_values.changes.may_be_changed)
+
+    def _is_added_on_demand(self, holder: int, step: Step, error: Unavailable) -> bool:
+        """Return whether no user code assigns a value, and it is an ORM's backref or its module has a `__getattr__`."""
+        if type(value := self._objects[holder]) is ModuleType and "__getattr__" in vars(value):
+            return self._is_untouched(holder, step, self._own_values.changes.may_be_changed)
+        is_of_class = "AttributeError: type object" in str(error) and str(error).endswith(f" {effects.name_of(step)!r}")
+        return is_of_class and self._is_untouched(holder, step, self._own_values.changes.is_named)
+
+    def _is_untouched(self, holder: int, step: Step, may_be_changed: Callable[[Difference], bool]) -> bool:
         field = Difference(holder, self._own_values.users.route_of(holder), step, MISSING, MISSING)
-        return not (self._own_values.changes.is_written(field) or self._own_values.changes.is_named(field))
+        return not (self._own_values.changes.is_written(field) or may_be_changed(field))
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         return is_first and self._own_values.is_own(self._own, holder, step, own, other)
