@@ -341,3 +341,23 @@ def test_a_key_that_the_script_has_renamed_is_found_during_and_after_an_import(t
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("(1, 2)\n", "")
+
+
+@pytest.mark.parametrize("function", ["look", "main"])
+def test_an_import_in_a_function_does_not_count_as_late_if_the_top_level_has_made_it_first(tmp_path, function):
+    (tmp_path / "config.py").write_text("SIZE = 1")
+    (tmp_path / "lab.py").write_text("import config, enum\nclass Size(enum.Enum): FIRST = config.SIZE")
+    lines = {function: "str(config.SIZE); import lab as again"}
+    text = f"""
+        import config, lab, tasksprint
+        config.SIZE = 2
+        def look():
+            {lines.get("look", "")}
+            return config.SIZE, lab.Size.FIRST.value
+        def main():
+            {lines.get("main", "")}
+            with tasksprint.Executor(1) as ex: print(*ex.submit(look).result(), *look())
+        main()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2 1 2 1\n", "")

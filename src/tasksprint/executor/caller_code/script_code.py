@@ -80,6 +80,8 @@ class ScriptCode:
         for code, (namespace, _) in self.own_codes.items():
             if code.co_name == "<module>" and namespace.get("__name__") in SCRIPT_NAMES:
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
+                for name in () if _cells() else _imported_first(Code(code, namespace)):
+                    self.used_before.pop(name, None)  # A function's import of it only finds it in `sys.modules`.
         # A function that is not running may be an initializer or a call.
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
 
@@ -251,6 +253,12 @@ class ScriptCode:
         """
         modules = {each.path[1]: module_of(each.path[0]) for each in function.effects if each.action == IMPORTS}
         return {variable for variable, module in modules.items() if is_library(module) and module not in self.early}
+
+
+def _imported_first(top: Code) -> list[str]:
+    """Return the modules that the script imports before it does anything but assign its own globals."""
+    start = takewhile(lambda it: it.action == IMPORTS or (it.action == ASSIGNS and not it.path[1:]), top.effects)
+    return [module_of(each.path[0]) for each in start if each.action == IMPORTS]
 
 
 def _library_of(code: Code, path: effects.Path) -> str | None:
