@@ -45,3 +45,20 @@ def test_a_program_of_four_times_the_size_takes_about_four_times_the_work(tmp_pa
 
     small = calls(25)
     assert 2 * small < calls(100) < 5 * small
+
+
+def test_the_script_is_read_again_only_after_an_import_that_it_may_use(tmp_path):
+    (tmp_path / "lab.py").touch()
+    text = """
+        import tasksprint
+        from tasksprint.executor.caller_code import script_code
+        reads, read = [], script_code._codes
+        def unused(): import graphlib
+        with tasksprint.Executor(1) as ex:
+            ex.submit(int).result(), ex.submit(int).result()  # The start of a cluster may import anything.
+            script_code._codes = lambda: reads.append(1) or read()
+            for name in ("os", "colorsys", "graphlib", "lab"):
+                ex.submit(__import__(name).__name__.upper).result()
+                print(len(reads))
+    """
+    assert script(tmp_path, text).stdout.split() == ["0", "0", "1", "2"]

@@ -201,9 +201,7 @@ class ModuleSnapshots:
 
     def _cover(self, *, has_modules: bool) -> None:
         """Read the script. With `has_modules`, number the objects of all user modules and of the libraries' parts."""
-        if (version := script_code.current_version()) != self.script.version:
-            self.script = script_code.ScriptCode(version, self.script.early)
-        self._objects.script = self.script
+        self._objects.script = self.script = self.script.updated()
         if has_modules and len(self._covered) != len(sys.modules):
             for name in list(sys.modules):
                 if name not in self._covered and may_be_user_module(name) and name in sys.modules:

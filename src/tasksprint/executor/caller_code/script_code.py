@@ -47,9 +47,9 @@ _MOVING_METHODS = {each.__name__ for each in (list.clear, list.insert, list.pop,
 class ScriptCode:
     """What the script's code does. `version` is a value of `current_version`."""
 
-    def __init__(self, version: object = None, early: Container[str] = ()) -> None:
+    def __init__(self, version: tuple[int, int] | None = None, early: Container[str] = ()) -> None:
         """`early` has the modules that the script had imported before any worker started."""
-        self.version, self.early = version, early
+        self.version, self.early, self._modules = version, early, set(sys.modules)
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
@@ -84,6 +84,19 @@ class ScriptCode:
                     self.used_before.pop(name, None)  # A function's import of it only finds it in `sys.modules`.
         # A function that is not running may be an initializer or a call.
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
+
+    def updated(self) -> ScriptCode:
+        """Return this object, or a new one if the script has more cells or has imported something that may matter.
+
+        The Executor's own threads import modules while the script is read, which must not make it be read again.
+        """
+        if (version := current_version()) != self.version:
+            new = {name.partition(".")[0] for name in sys.modules.copy().keys() - self._modules} - {"tasksprint"}
+            named = {name.partition(".")[0] for each in {*self.own_codes, *self.reached} for name in each.co_names}
+            if not self.version or version[1] != self.version[1] or not new <= sys.stdlib_module_names - named:
+                return ScriptCode(version, self.early)
+            self.version = version
+        return self
 
     def _needs_builtin(self, name: str) -> bool:
         """Return whether to send an added built-in. One that a module assigns comes from the worker's own import."""
