@@ -120,3 +120,18 @@ def test_a_shared_dict_that_is_empty_in_the_script_is_reset_however_calls_fill_i
                 print(ex.submit(lambda: memos[0].setdefault(1, model["factor"])).result())
     """
     assert script(tmp_path, text).stdout.split() == ["2", "3", "4"]
+
+
+@pytest.mark.parametrize("hash_seed", ["1", "2"])
+def test_a_closure_in_a_class_shares_a_part_under_any_hash_seed(tmp_path, hash_seed):
+    """This is seed 3105 of `module_runs`, reduced. It fails if a call's globals are visited in the order of a set."""
+    text = """
+        import tasksprint
+        def constant(value): return lambda: value
+        DATA = [[]]
+        class Holder:
+            get = constant(DATA[0])
+        def look(): return Holder.get() is DATA[0]
+        with tasksprint.Executor(1) as ex: print(ex.submit(look).result())
+    """
+    assert script(tmp_path, text, PYTHONHASHSEED=hash_seed).stdout == "True\n"
