@@ -36,18 +36,17 @@ def run(folder, line, *arguments, part=CONNECTION, imports="service, store", **v
     return script(folder, SCRIPT.format(imports=imports, line=line), *arguments, **variables)
 
 
-@pytest.mark.parametrize("part", [LOCK, CONNECTION])
 @pytest.mark.parametrize(
     "line", ["service.client = store.CLIENT", "service.use(store.CLIENT)", "service.BY_NAME['main'] = store.CLIENT"]
 )
-def test_an_object_arrives_in_a_module_that_was_imported_before_its_own(tmp_path, line, part):
-    done = run(tmp_path, f"{line}; store.CLIENT.name = 'changed'", part=part)
+def test_an_object_arrives_in_a_module_that_was_imported_before_its_own(tmp_path, line):
+    done = run(tmp_path, f"{line}; store.CLIENT.name = 'changed'", part=LOCK)
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
 def test_it_arrives_on_a_machine_that_shares_no_files(tmp_path):
     with isolated_cluster(tmp_path, clients=1) as cluster:
-        done = run(tmp_path, "service.client = store.CLIENT", cluster.address, **cluster.variables)
+        done = run(tmp_path, "service.client = store.CLIENT", cluster.address, part=LOCK, **cluster.variables)
     assert (done.stdout, done.stderr) == ("True\n", "")
 
 
@@ -56,6 +55,20 @@ def test_it_arrives_on_a_machine_that_shares_no_files(tmp_path):
 def test_a_connection_that_the_script_has_replaced_still_causes_a_warning(tmp_path, line):
     done = run(tmp_path, f"{line}; service.client = store.CLIENT; service.look = lambda: store.CLIENT")
     assert "store.CLIENT is not the same" in done.stderr
+
+
+@pytest.mark.warns
+def test_a_moved_connection_causes_a_warning_and_no_import_of_its_module(tmp_path):
+    """That import could destroy data, and its connection would lack what the script has done with its own."""
+    (tmp_path / "service.py").write_text(SERVICE)
+    (tmp_path / "store.py").write_text("import sqlite3\nprint('imported')\nLINK = sqlite3.connect('a.db')")
+    text = """
+        import service, store, tasksprint
+        service.client = store.LINK
+        with tasksprint.Executor(1) as ex: ex.submit(service.use, 1).result()
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, "service.client is not the same" in done.stderr) == ("imported\n", True)
 
 
 LAZY = """

@@ -215,9 +215,9 @@ class ModuleObjects:
             if (number := self.number_in_library(value, has_state=has_state)) is not None:
                 return number
         is_at_top = issubclass(kind, NAMED) and is_defined_at_top(value)
-        if home := (value.__module__, value.__qualname__) if is_at_top else self._home_of(value, holder.value, step):
+        if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
-            parent, step = self.root(home[0]), home[1]
+            parent, step = self.root(value.__module__), value.__qualname__
             holder = self.nodes[parent]
         node = NumberedObject(value, graph.LEAF, parent, step, holder.root, holder.hides_parts)
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
@@ -231,14 +231,6 @@ class ModuleObjects:
         if node.kind == graph.LEAF and 0 < layout.length(value) <= INDEXED_ITEMS:
             self._in_leaves.update(dict.fromkeys(map(id, layout.objects_in(value)), number))
         return number
-
-    def _home_of(self, value: Any, holder: Any, step: Step) -> tuple[str, str] | None:
-        """Return the global from which the script has taken an object that has no copy, as in `app.link = db.LINK`."""
-        home = self.script.named_globals.get(id(value))
-        if home is None or layout.global_at(*home) is not value or (sys.modules[home[0]] is holder and home[1] == step):
-            return None
-        is_assigned = not self.script.assigned_fields.isdisjoint([(id(holder), step), (id(holder), id(value))])
-        return home if is_assigned and not trial_copies.digest(value) else None
 
     def _setup_flags(self, node: NumberedObject) -> frozenset[str]:
         """Return the attributes with which a library's global records that it has been set up."""

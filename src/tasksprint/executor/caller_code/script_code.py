@@ -200,14 +200,6 @@ class ScriptCode:
         modules = filter(may_be_user_module, list(sys.modules))
         return [code for name in modules for code in _codes_of(name, id(global_at(name, "__spec__")))]
 
-    @cached_property
-    def named_globals(self) -> dict[int, tuple[str, str]]:
-        """The globals of the user's modules that the code names and does not assign, by the `id` of their values."""
-        names = (each.rpartition(".") for each in sorted(self.uses.qualified))
-        named = (Place(module, "", name) for module, _, name in names)
-        kept = (it for it in named if it not in self.uses.assigned and may_be_user_module(it.module))
-        return {id(global_at(it.module, it.name)): (it.module, it.name) for it in kept}
-
     def changed_modules(self) -> set[str]:
         """Return the user modules whose data the code may assign."""
         namespaces = {name: vars(each) for name, each in sys.modules.copy().items() if type(each) is ModuleType}
