@@ -361,3 +361,18 @@ def test_an_import_in_a_function_does_not_count_as_late_if_the_top_level_has_mad
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("2 1 2 1\n", "")
+
+
+def test_the_scripts_change_outlasts_an_import_that_replaces_an_objects_dict(tmp_path):
+    lab = "class Box: pass\nBOX = Box()\ndef load():\n import late\n return late.size()"
+    (tmp_path / "lab.py").write_text(lab)
+    late = "import lab\n[setattr(it, '__dict__', {'size': 1}) for it in [lab.BOX]]\ndef size(): return lab.BOX.size"
+    (tmp_path / "late.py").write_text(late)
+    text = """
+        import lab, tasksprint
+        lab.load()
+        lab.BOX.size = 2
+        with tasksprint.Executor(1) as ex: print(ex.submit(lab.load).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2\n", "")

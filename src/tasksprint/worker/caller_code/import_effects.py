@@ -29,8 +29,9 @@ class ImportEffects:
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         The objects of the `kept` packages are not rewound.
         """
-        own, (plain, others) = self._own, self._compared()
+        own, (values, others) = self._own, self._compared()
         # A call may import hundreds of modules. Copying a plain object takes less time than looking for changes in it.
+        plain = _containers(values)
         copies = [each.copy() for each in plain.values()]
         known = {number: it for number in others if isinstance(it := own.rewinders.get(number), dict)}
         before = {number: layout.fields_again(value, known.get(number, {})) for number, value in others.items()}
@@ -53,7 +54,7 @@ class ImportEffects:
         try:
             yield
         finally:
-            self.is_rewound = was_rewound
+            self.is_rewound, plain = was_rewound, _containers(values)  # The import may have replaced a `__dict__`.
             after = {number: layout.fields_again(value, before[number]) for number, value in others.items()}
             imported = after | {number: dict(enumerate(it) if type(it) is list else it) for number, it in plain.items()}
             for number in rewound:
@@ -66,18 +67,15 @@ class ImportEffects:
                 self.restore(number, before[number])
 
     def _compared(self) -> tuple[dict[int, Any], dict[int, Any]]:
-        """Return the list or the `__dict__` of each *plain* object, for which that is all state, and the others.
+        """Return the *plain* objects, which are lists and instances that have only a `__dict__`, and the others.
 
         Dicts come first among the others. `undone` fills them last, when their keys have the right hashes.
         """
         own, plain, others = self._own, dict[int, Any](), dict[int, Any]()
         for number in filter(own.objects.__contains__, own.originals):
-            kind = type(value := own.objects[number])
-            is_whole = own.records[number].is_whole and not own.unsent.get(number)
-            if is_whole and (kind is list or layout.has_only_attributes(kind)):
-                plain[number] = value if kind is list else layout.own_dict(value)
-            else:
-                others[number] = value
+            kind, record = type(value := own.objects[number]), own.records[number]
+            is_whole = record.kind == graph.OBJECT and record.is_whole and not own.unsent.get(number)
+            (plain if is_whole and (kind is list or layout.has_only_attributes(kind)) else others)[number] = value
         return plain, dict(sorted(others.items(), key=lambda it: not issubclass(type(it[1]), dict)))
 
     @contextmanager
@@ -144,6 +142,10 @@ class ImportEffects:
     def end_rewinding(self) -> None:
         """Let later imports see the present state, because all imports at the top of the script have run."""
         self._own.rewinders = dict.fromkeys(self._own.rewinders)
+
+
+def _containers(plain: dict[int, Any]) -> dict[int, Any]:
+    return {number: each if type(each) is list else layout.own_dict(each) for number, each in plain.items()}
 
 
 def _refill(container: Any, items: Any) -> None:
