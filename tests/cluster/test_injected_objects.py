@@ -1,4 +1,4 @@
-"""An object that the script moves from one module into another is the same object in a worker, as in any pool."""
+"""An object that the script moves from one module into another is the same in a worker, or causes a warning."""
 
 import pytest
 from tests.cluster.isolated import isolated_cluster

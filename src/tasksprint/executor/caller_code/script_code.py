@@ -80,15 +80,17 @@ class ScriptCode:
         for code, (namespace, _) in self.own_codes.items():
             if code.co_name == "<module>" and namespace.get("__name__") in SCRIPT_NAMES:
                 self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
+                # A function's later import does not run these again. In a notebook, earlier cells may have come first.
                 for name in () if _cells() else _imported_first(Code(code, namespace)):
-                    self.used_before.pop(name, None)  # A function's import of it only finds it in `sys.modules`.
+                    self.used_before.pop(name, None)
         # A function that is not running may be an initializer or a call.
         self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
 
     def updated(self) -> ScriptCode:
         """Return this object, or a new one if the script has more cells or has imported something that may matter.
 
-        The Executor's own threads import modules while the script is read, which must not make it be read again.
+        Our own modules do not matter, nor do standard ones that the code never names. The Executor's threads import
+        both kinds during the first reading, which would otherwise be repeated for nearly every script.
         """
         if (version := current_version()) != self.version:
             new = {name.partition(".")[0] for name in sys.modules.copy().keys() - self._modules} - {"tasksprint"}

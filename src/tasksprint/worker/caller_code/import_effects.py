@@ -29,10 +29,10 @@ class ImportEffects:
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         The objects of the `kept` packages are not rewound.
         """
-        own, (values, others) = self._own, self._compared()
+        own, (plain, others) = self._own, self._plain_and_others()
         # A call may import hundreds of modules. Copying a plain object takes less time than looking for changes in it.
-        plain = _containers(values)
-        copies = [each.copy() for each in plain.values()]
+        containers = _containers(plain)
+        copies = [each.copy() for each in containers.values()]
         known = {number: it for number in others if isinstance(it := own.rewinders.get(number), dict)}
         before = {number: layout.fields_again(value, known.get(number, {})) for number, value in others.items()}
         changed = {id(others[number]) for number, fields in known.items() if fields is not before[number]}
@@ -45,7 +45,7 @@ class ImportEffects:
             if callable(state := own.rewinders[number]):
                 state()
             elif state is not None and number in plain:
-                _refill(plain[number], state.values() if type(plain[number]) is list else state)
+                _refill(containers[number], state.values() if type(plain[number]) is list else state)
             elif number in known and id(others[number]) in changed:
                 # Keep the added built-ins. The import may need them, and the code that added them does not run here.
                 added = vars(builtins) if others[number] is builtins else {}
@@ -54,19 +54,20 @@ class ImportEffects:
         try:
             yield
         finally:
-            self.is_rewound, plain = was_rewound, _containers(values)  # The import may have replaced a `__dict__`.
+            self.is_rewound = was_rewound
+            containers = _containers(plain)  # The import may have replaced a `__dict__`.
             after = {number: layout.fields_again(value, before[number]) for number, value in others.items()}
-            imported = after | {number: dict(enumerate(it) if type(it) is list else it) for number, it in plain.items()}
+            of_plain = {number: dict(enumerate(it) if type(it) is list else it) for number, it in containers.items()}
             for number in rewound:
-                own.remember(number, imported.get(number))
-            for each, copy in zip(plain.values(), copies, strict=True):
+                own.remember(number, of_plain.get(number, after.get(number)))
+            for each, copy in zip(containers.values(), copies, strict=True):
                 _refill(each, copy)
             for restorer in filter(None, restorers):
                 restorer()
             for number in (it for it in reversed(after) if after[it] is not before[it]):
                 self.restore(number, before[number])
 
-    def _compared(self) -> tuple[dict[int, Any], dict[int, Any]]:
+    def _plain_and_others(self) -> tuple[dict[int, Any], dict[int, Any]]:
         """Return the *plain* objects, which are lists and instances that have only a `__dict__`, and the others.
 
         Dicts come first among the others. `undone` fills them last, when their keys have the right hashes.
@@ -145,6 +146,7 @@ class ImportEffects:
 
 
 def _containers(plain: dict[int, Any]) -> dict[int, Any]:
+    """Return the list or the `__dict__` in which each plain object has its state."""
     return {number: each if type(each) is list else layout.own_dict(each) for number, each in plain.items()}
 
 

@@ -557,7 +557,7 @@ class ModuleState:
             return own
 
     def _is_found_only_here(self, number: int, holder: int, step: Step, own: Any) -> bool:
-        """Return whether a module's global is an object that has no copy, and is missing where its record says."""
+        """Return whether a module's global can stand for an object that has no copy, and is not found elsewhere."""
         record = self._records[number]
         if record.kind != graph.OBJECT or record.parent < 0 or self._records[holder].kind != graph.ROOT:
             return False
@@ -566,7 +566,7 @@ class ModuleState:
         return bool(is_missing) and self._is_untouched(holder, step, self._own_values.changes.may_be_changed)
 
     def _is_added_on_demand(self, holder: int, step: Step, error: Unavailable) -> bool:
-        """Return whether no user code assigns a value, and it is an ORM's backref or its module has a `__getattr__`."""
+        """Return whether a missing field needs no warning, because an ORM or a module's `__getattr__` will add it."""
         if type(value := self._objects[holder]) is ModuleType and "__getattr__" in vars(value):
             return self._is_untouched(holder, step, self._own_values.changes.may_be_changed)
         is_of_class = "AttributeError: type object" in str(error) and str(error).endswith(f" {effects.name_of(step)!r}")
