@@ -334,6 +334,8 @@ class _LinkedPickler(_DefinitionPickler):
         subject = self._subject
         if pickles.is_ordinary(type(value)) and id(value) not in subject.early_keys:
             return super().reducer_override(value)
+        if (marker := sentinels.reduce(value)) is not NotImplemented:
+            return marker
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             if id(value) in self._empty_cells:
                 return internals._make_empty_cell, ()
@@ -377,9 +379,6 @@ class _LinkedPickler(_DefinitionPickler):
         if issubclass(value, tuple) and {"__new__", "_make"} <= state.keys():  # A named tuple may hold its instances.
             state = by_value.Call(getitem, (by_value.Call(setattr, value, "__new__", state["__new__"][1]), state), 1)
         return make, arguments, state, *others
-
-    def _sentinel(self, value: object) -> Any:
-        return sentinels.reduce(value)
 
     def _explain(self, value: Any, error: Exception) -> str:
         return f"{self._subject.describe(value)} cannot be pickled: {error}"

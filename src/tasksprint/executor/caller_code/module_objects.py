@@ -29,7 +29,7 @@ from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.rebound_objects import is_shared
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.unsent_receivers import files_in, receivers_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
+from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, sentinels, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
@@ -425,8 +425,8 @@ class ModuleObjects:
                     part = self._number(value, number, "")
             if part is None and layout.has_identity(kind):
                 part = self.numbers.get(id(value), self.numbers.get((id(value), _REFERENCE)))
-                if part is None and _may_be_marker(value):  # Its state is sent too, as it would be in a copy.
-                    part = self.number_in_library(value, has_state=True)
+                if part is None and sentinels.may_be_marker(value) and is_of_library(value):
+                    part = self.number_in_library(value, has_state=True)  # A copy would have its state too.
             found.parts += [] if part is None else [part]
             return part
 
@@ -444,18 +444,6 @@ class ModuleObjects:
 def _flags_of(kind: type) -> frozenset[str]:
     methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
     return frozenset().union(*(effects.flags_set_once(each.__code__) for each in methods))
-
-
-def _may_be_marker(value: Any) -> bool:
-    """Return whether a library may compare an object by its identity, as lark does with `Shift = Action("Shift")`."""
-    if not _is_plain_class(type(value)):
-        return False
-    return is_of_library(value) and all(map(layout.is_atom, layout.fields_of(value).values()))
-
-
-@layout.once_per_class
-def _is_plain_class(kind: Any) -> bool:
-    return layout.is_open(kind) and kind.__hash__ is object.__hash__ and not layout.has_own_pickling(kind)
 
 
 def _marshalled(code: CodeType) -> bytes:

@@ -41,7 +41,7 @@ from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, state_of
-from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
+from tasksprint.worker.pickling import by_value, bytecode, effects, layout, sentinels, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
 from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library
@@ -384,6 +384,7 @@ class ScriptGlobals:
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
         is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
+        is_special |= sentinels.reduce(value) is not NotImplemented
         if references or is_special or definitions.has_inner(own, value):
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()

@@ -25,9 +25,9 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import tensors
 from tasksprint.worker.actors.outline import Outline
-from tasksprint.worker.actors.outside_state import Route, is_library
+from tasksprint.worker.actors.outside_state import Route
 from tasksprint.worker.caller_code.script import ResultPickler
-from tasksprint.worker.pickling import array_views, blobs, copy_check, transient
+from tasksprint.worker.pickling import array_views, blobs, copy_check, sentinels, transient
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import once_per_class
 
@@ -152,6 +152,8 @@ class _StatePickler(ResultPickler):
             raise NotSaveable("it holds an open file")  # cloudpickle would copy the file's current contents.
         if kind is object:
             return _reduce_sentinel(value)
+        if (marker := sentinels.reduce(value)) is not NotImplemented:
+            return marker
         if kind in _DICT_VIEWS:
             return _DICT_VIEWS[kind], tuple(gc.get_referents(value))
         if issubclass(kind, self._ndarray):
@@ -236,16 +238,8 @@ def _reduce_sentinel(value: object) -> Any:
     """Reduce a plain `object()`, which has nothing but its identity, to the global that holds it, if there is one."""
     if name := next((name for name, each in vars(sys.modules["__main__"]).items() if each is value), ""):
         return global_named, (name,)
-    module, name = _sentinels_of_libraries(len(sys.modules)).get(id(value), (None, ""))
-    return (getattr, (module, name)) if module and vars(module).get(name) is value else NotImplemented
-
-
-@lru_cache(1)
-def _sentinels_of_libraries(_module_count: int) -> dict[int, tuple[ModuleType, str]]:
-    """Return a module and a name for the `id` of each sentinel. They are looked up again after an import."""
-    modules = [each for each in list(sys.modules.values()) if type(each) is ModuleType and is_library(each)]
-    globals_ = ((module, name, each) for module in modules for name, each in vars(module).copy().items())
-    return {id(each): (module, name) for module, name, each in globals_ if type(each) is object}
+    found = ((getattr, (sys.modules[module], *route)) for module, route in sentinels.places_of(value) if not route[1:])
+    return next(found, sentinels.reduce(value))
 
 
 def _reduce_loop(value: Any) -> Any:

@@ -1,8 +1,13 @@
-"""Pickles a library's marker, such as `_MISSING = object()`, by name, because the library compares it by identity."""
+"""Pickles a library's marker, such as `_MISSING = object()`, by name, because the library compares it by identity.
+
+A marker may also be an instance of a library's class, as after `UNSET = Sentinel("unset")`. It must have no state but
+the constants of that line, because the receiver gets the object that its own import has made.
+"""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, lru_cache
 from inspect import CO_OPTIMIZED
@@ -11,21 +16,47 @@ from typing import Any
 from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.module_locations import is_library
 
+_Place = tuple[str, tuple[str, ...]]  # A module, and the route to one of its globals or class attributes.
+
 
 def reduce(value: object) -> Any:
-    """Reduce a bare `object()` that a library defines as a global or a class attribute, or return NotImplemented."""
-    from pkgutil import resolve_name
+    """Reduce a marker that a library defines as a global or a class attribute, or return NotImplemented."""
+    for module, route in places_of(value):
+        constants = _constants_in(module).get((route[-1], type(value).__name__))
+        if constants is not None and constants.issuperset(layout.fields_of(value).values()):
+            from pkgutil import resolve_name
 
-    for module, route in _places(len(sys.modules)).get(id(value), ()):
-        if layout.follow(sys.modules.get(module), route) is value and route[-1] in _defined_by(module):
             return resolve_name, (f"{module}:{'.'.join(route)}",)
     return NotImplemented
 
 
+def places_of(value: object) -> Iterator[_Place]:
+    """Yield the places at which libraries have an object that may be a marker."""
+    for module, route in _places(len(sys.modules)).get(id(value), ()) if may_be_marker(value) else ():
+        if layout.follow(sys.modules.get(module), route) is value:
+            yield module, route
+
+
+def may_be_marker(value: object) -> bool:
+    """Return whether an object is a library's, has only constants in it, and can only be compared by its identity."""
+    return _has_plain_class(value) and all(map(layout.is_atom, layout.fields_of(value).values()))
+
+
+def _has_plain_class(value: Any) -> bool:
+    metaclass: Any = type(kind := type(value))  # One that defines `__eq__` has no hash for the cache.
+    return metaclass.__hash__ is object.__hash__ and _is_plain(kind)
+
+
+@layout.once_per_class
+def _is_plain(kind: Any) -> bool:
+    is_plain = kind.__hash__ is object.__hash__ and layout.is_open(kind) and not layout.has_own_pickling(kind)
+    return is_plain and bool(layout.library_name(kind))
+
+
 @lru_cache(1)
-def _places(module_count: int) -> dict[int, list[tuple[str, tuple[str, ...]]]]:
-    """Return the modules that have each marker, by its `id`, and the routes to it. The count is the cache's key."""
-    found: dict[int, list[Any]] = {}
+def _places(module_count: int) -> dict[int, list[_Place]]:
+    """Return the places of each possible marker, by its `id`. The count is the cache's key."""
+    found: dict[int, list[_Place]] = {}
     for module in list(sys.modules):
         for key, route in _markers_in(module, len(layout.own_dict(sys.modules.get(module)))):
             found.setdefault(key, []).append((module, route))
@@ -36,20 +67,25 @@ def _places(module_count: int) -> dict[int, list[tuple[str, tuple[str, ...]]]]:
 def _markers_in(module: str, size: int) -> list[tuple[int, tuple[str, ...]]]:
     """The number of the module's globals is part of the cache's key, because its import may be in progress."""
     is_named = is_library(module) and all(map(str.isidentifier, module.split(".")))
-    outer = [((name,), each) for name, each in layout.own_dict(sys.modules.get(module)).copy().items() if is_named]
-    classes = ((route, layout.own_dict(each)) for route, each in outer if issubclass(type(each), type))
-    inner = [
-        ((*route, name), it) for route, own in classes if own.get("__module__") == module for name, it in own.items()
-    ]
-    return [(id(each), route) for route, each in [*outer, *inner] if type(each) is object]
+    outer = layout.own_dict(sys.modules.get(module)).copy() if is_named else {}
+    classes = ((name, layout.own_dict(each)) for name, each in outer.items() if issubclass(type(each), type))
+    scopes = [((), outer), *(((name,), own.copy()) for name, own in classes if own.get("__module__") == module)]
+    return [(id(it), (*route, name)) for route, own in scopes for name, it in own.items() if _has_plain_class(it)]
 
 
 @cache
-def _defined_by(module: str) -> set[str]:
-    """Return the names to which a module's import assigns `object()`. A worker's import may lack any other marker."""
+def _constants_in(module: str) -> dict[tuple[str, Any], set[Any]]:
+    """For each line like `NAME = Kind("a")` that a module's import runs, return the constants under the two names.
+
+    A worker's import may lack any other marker.
+    """
+    found, constants = {}, set[Any]()
     with suppress(Exception):  # A compiled module has no code.
         loader: Any = sys.modules[module].__loader__
         bodies = (each for each in bytecode.nested(loader.get_code(module)) if not each.co_flags & CO_OPTIMIZED)
-        found = (it for each in bodies for it in effects.of(each) if it.action == effects.ASSIGNS)
-        return {each.path[-1] for each in found if each.arguments == (("object", effects.RESULT),)}
-    return set()
+        for action, path, _, _, arguments, _ in (it for each in bodies for it in effects.of(each)):
+            if action == effects.CALLS:
+                constants = {None, *(effects.name_of(each[0]) for each in arguments if type(each[0]) is tuple)}
+            elif action == effects.ASSIGNS and arguments and arguments[0][-1] == effects.RESULT:
+                found[path[-1], arguments[0][-2]] = constants
+    return found

@@ -43,7 +43,8 @@ class Pickler(by_value.Pickler):
             make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
             state.pop("_restore_to_pylab", None)  # Loading the copy would make it pyplot's current figure.
             return make, arguments, state, *others
-        reduced = sentinels.reduce(value) if type(value) is object else reduce_state(value)
+        if (reduced := sentinels.reduce(value)) is NotImplemented:
+            reduced = reduce_state(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
 
