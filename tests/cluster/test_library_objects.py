@@ -3,6 +3,7 @@
 import textwrap
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 LIBRARY = """
@@ -22,6 +23,32 @@ def switch():
     global _backend
     _backend = Other()
 def shared(): return [_DEFAULT, _backend]
+
+class Widths(collections.defaultdict):  # As in openpyxl.
+    def __init__(self, sheet, factory=None):
+        super().__init__(factory)
+        self.sheet = sheet
+class Sheet:
+    def __init__(self): self.width, self.widths = 13, Widths(self, self.default_width)
+    def default_width(self): return self.width
+
+libc = ctypes.CDLL(None)
+class Handle(ctypes.c_void_p): ...  # As in Z3.
+libc.strdup.restype, libc.strlen.argtypes = Handle, [ctypes.c_void_p]
+class Text:
+    def __init__(self, text, kind=Handle): self.text, self.handle = text, kind(libc.strdup(text).value)
+    def length(self): return libc.strlen(self.handle)
+"""
+OF_CFFI = """
+import cffi
+ffi = cffi.FFI()
+ffi.cdef("size_t strlen(const char *);")
+class Pointer:  # As in PyCryptodome.
+    def __init__(self, pointer): self._pointer = pointer
+    def get(self): return self._pointer
+class Cipher:
+    def __init__(self, key): self.size, self._state = len(key), Pointer(ffi.new("char[]", key))
+    def length(self): return ffi.dlopen(None).strlen(self._state.get())
 """
 SCRIPT = """
 import collections, ctypes, sqlite3, sys, shelf
@@ -75,3 +102,75 @@ def test_a_marker_keeps_its_identity_in_a_restored_actor(tmp_path):
             print(actor.look().result()[1])
     """
     assert script(tmp_path, text, **write(tmp_path, LIBRARY)).stdout == "[True, True, True]\n"
+
+
+DICTS = """
+class Tree(collections.defaultdict):
+    def __init__(self): super().__init__(Tree)
+class Words(collections.Counter):
+    __slots__ = ("source",)
+class Stored(collections.Counter):
+    def __init__(self, *items):
+        super().__init__(*items)
+        self.link = sqlite3.connect(":memory:")
+class Logged(collections.defaultdict):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.log = []
+    def __setitem__(self, key, value):
+        self.log.append(key)
+        super().__setitem__(key, value)
+"""
+
+
+@pytest.mark.parametrize(
+    ("lines", "call"),
+    [
+        ("SHEET = shelf.Sheet(); SHEET.width = 4", "SHEET.widths['B'], SHEET.widths.sheet is SHEET"),
+        ("TREE = Tree(); TREE['a']['b'] = 1; TREE.top = TREE", "TREE['a']['b'], len(TREE['c']['d']), TREE.top is TREE"),
+        ("WORDS = Words('aab'); WORDS.source, WORDS.size = 'text', 3", "WORDS, WORDS.source, WORDS.size"),
+        ("WORDS = Stored('aab')", "WORDS, WORDS.link.total_changes"),
+        ("SEEN = Logged(int); SEEN['a'] = 1", "SEEN['a'], SEEN.log"),
+    ],
+)
+def test_a_subclass_of_defaultdict_or_counter_keeps_its_factory_and_attributes(tmp_path, lines, call):
+    assert not is_imported_for(tmp_path, DICTS + lines, call)
+
+
+@pytest.mark.parametrize(
+    ("lines", "call", "is_needed"),
+    [
+        ("TEXT = shelf.Text(b'abc')", "TEXT.length()", True),
+        ("TEXT = shelf.Text(b'abc', ctypes.c_void_p)", "TEXT.length()", True),
+        ("class Name(ctypes.c_char_p): ...\nNAME = Name(b'abc' * 3)", "NAME.value", True),
+        ("TEXT = shelf.Text(b'abc')", "TEXT.text", False),
+        ("NULL = shelf.Handle()", "NULL.value", False),
+    ],
+)
+def test_a_pointer_of_ctypes_comes_from_an_import_of_the_script_if_a_call_uses_it(tmp_path, lines, call, is_needed):
+    assert is_imported_for(tmp_path, lines, call) == is_needed
+
+
+@pytest.mark.parametrize(("call", "is_needed"), [("CIPHER.length()", True), ("CIPHER.size", False)])
+def test_so_does_a_wrapped_pointer_of_cffi(tmp_path, call, is_needed):
+    pytest.importorskip("cffi")
+    assert is_imported_for(tmp_path, "CIPHER = shelf.Cipher(b'abc')", call, OF_CFFI) == is_needed
+
+
+def test_such_objects_arrive_on_a_machine_that_shares_no_files(tmp_path):
+    lines = """
+        import dataclasses
+        class Tree(collections.defaultdict):
+            def __init__(self): super().__init__(Tree)
+        class Handle(ctypes.c_void_p): ...
+        def libc(): return ctypes.CDLL(None)
+        copy = libc().strdup
+        copy.restype = Handle
+        TEXT, TREE, KIND = copy(b"abc"), Tree(), [dataclasses._FIELD]
+        TREE.name = "top"
+    """
+    call = "libc().strlen(TEXT), TREE.name, len(TREE['a']), KIND[0] is dataclasses._FIELD"
+    text = SCRIPT.format(lines=textwrap.dedent(lines), call=call).replace(", shelf", "")
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        done = script(tmp_path, text, cluster.address, **cluster.variables)
+    assert done.stdout == "(3, 'top', 0, True)\n" * 2

@@ -24,7 +24,7 @@ from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.caller_code import owners, script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory, transient, trial_copies
+from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory, transient
 from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
     fields_of,
@@ -38,6 +38,7 @@ from tasksprint.worker.pickling.layout import (
     path_to,
     walk,
 )
+from tasksprint.worker.pickling.state_reducers import reduce_state
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -262,7 +263,7 @@ class _DefinitionPickler(pickles.Pickler):
     def _overridden(self, value: Any) -> Any:
         if is_array(value) and value.base is None:
             return self._array(value)
-        reduced, may_be_shared = trial_copies.reduce_state(value), shared_memory.may_be_shared(type(value))
+        reduced, may_be_shared = reduce_state(value), shared_memory.may_be_shared(type(value))
         if may_be_shared and shared_memory.is_mapped(value):
             self._subject.mapped[id(value)] = value
         if may_be_shared and shared_memory.is_primitive(value):

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from tasksprint.worker.pickling import layout, notices, trial_copies
+from tasksprint.worker.pickling import layout, notices, state_reducers
 from tasksprint.worker.pickling.layout import own_dict
 
 
@@ -37,7 +37,7 @@ class EarlyInstances:
 
 def _restores_state(kind: type) -> bool:
     """Return whether to call `__setstate__` late. That is unsafe if it might register an instance a second time."""
-    return {"__getstate__", "__setstate__"} <= vars(kind).keys() and not trial_copies.records_instances(kind)
+    return {"__getstate__", "__setstate__"} <= vars(kind).keys() and not state_reducers.records_instances(kind)
 
 
 def _set_state(instance: Any) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copyreg
 import gc
 import io
 import pickle
@@ -16,7 +15,8 @@ from itertools import islice, zip_longest
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, effects, layout, sentinels, shared_memory, unpickling
+from tasksprint.worker.pickling import blobs, by_value, layout, sentinels, shared_memory, unpickling
+from tasksprint.worker.pickling.state_reducers import records_instances, reduce_state
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -46,47 +46,6 @@ class Pickler(by_value.Pickler):
         if (reduced := sentinels.reduce(value)) is NotImplemented:
             reduced = reduce_state(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
-
-
-def reduce_state(value: Any) -> Any:
-    """Reduce a part of a global that `pickle` cannot copy, but that a process pool's workers would have.
-
-    `pickle` passes the contents of a tuple, a number or a string to `__new__`. That of a subclass may expect something
-    else, as in `def __new__(cls, *items)`, and is then bypassed. So is the `__init__` of a set.
-    """
-    if (kind := type(value)).__module__ == "sys" and vars(sys).get(kind.__name__) is value:
-        return getattr, (sys, kind.__name__)
-    is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
-    if is_set and layout.pickling_owners(kind) == [set] and not layout.library_name(kind):
-        return vars(copyreg)["_reconstructor"], (kind, set, [*set.__iter__(value)]), value.__getstate__()
-    if (base := _immutable_base(kind)) is None:
-        return by_value.reduce_lock(value)
-    (contents,) = base.__getnewargs__(value)
-    with suppress(Exception):
-        if base.__eq__(kind.__new__(kind, *value.__getnewargs__()), value):
-            return NotImplemented
-    return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
-
-
-@layout.once_per_class
-def _immutable_base(kind: type) -> Any:
-    """Return the built-in base of a user's class that has a `__new__` without effects, and no pickling of its own."""
-    owners = layout.pickling_owners(kind) if type(kind.__new__) is FunctionType else []
-    if owners and "_make" in vars(owners[0]) and kind.__new__ is not owners[0].__new__:  # Its base is a named tuple.
-        del owners[0]
-    if owners not in ([tuple], [str], [bytes], [int], [float]) or kind in copyreg.dispatch_table:
-        return None
-    return None if layout.library_name(kind) or any(map(_may_act_when_created, kind.__mro__)) else owners[0]
-
-
-def _may_act_when_created(kind: type) -> bool:
-    """Return whether a class's `__new__` changes something, or uses a function or a mutable global that may."""
-    if type(new := kind.__new__) is not FunctionType:
-        return False
-    found = effects.of(new.__code__)
-    used: Any = (new.__globals__[each.path[0]] for each in found if each.path[0] in new.__globals__)
-    has_statement = any(each.action == effects.DROPS for each in found)
-    return has_statement or records_instances(kind) or any(map(layout.has_identity, map(type, used)))
 
 
 class _ContentsPickler(Pickler):
@@ -234,20 +193,6 @@ def _may_lose(kind: type) -> bool:
         return layout.library_name(kind) not in _FAITHFUL
     hooks = (getattr(kind, name, None) for name in ("__new__", "__getattr__"))  # Unpickling calls these too.
     return layout.has_own_pickling(kind) or any(type(each) is FunctionType for each in hooks)
-
-
-@layout.once_per_class
-def records_instances(kind: type) -> bool:
-    """Return whether the user's code that unpickling runs changes something else, such as a counter or a registry."""
-    hooks = ("__new__", "__setstate__", *(["__init__"] if layout.has_own_pickling(kind) else ()))
-    for name in () if layout.library_name(kind) else hooks:
-        if code := getattr(getattr(kind, name, None), "__code__", None):
-            own = effects.local_variables(code) - set(code.co_varnames[: name == "__new__"])  # The class is shared.
-            for action, path, *_ in effects.of(code):
-                is_method = action == effects.DROPS and len(path) > 1 and not str(path[-1]).endswith("__")
-                if path == ("next",) or (path[0] not in own and (is_method or action == effects.ASSIGNS)):
-                    return True
-    return False
 
 
 def is_generator(value: Any) -> bool:

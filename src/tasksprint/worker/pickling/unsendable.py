@@ -33,7 +33,9 @@ class Unsendable:
             return Unsendable
         if name in ("__isabstractmethod__", "__set_name__"):  # Python asks for these when it builds a class.
             raise AttributeError(name)
-        return getattr(_original(self, name), name)
+        original = _original(self, name)
+        # ctypes asks for this to convert an argument. See "Calling functions with your own custom data types".
+        return getattr(original, name, original) if name == "_as_parameter_" else getattr(original, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
         setattr(_original(self, name), name, value)

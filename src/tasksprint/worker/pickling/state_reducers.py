@@ -1,0 +1,109 @@
+"""Reduces the parts of a global that `pickle` would copy wrongly, but that a process pool's workers would have.
+
+The pickle of a built-in type calls the constructor with arguments that a subclass may not expect, as in
+`def __new__(cls, *items)`. Such a constructor is bypassed.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import sys
+from collections import Counter, defaultdict
+from contextlib import suppress
+from types import FunctionType
+from typing import Any
+
+from tasksprint.worker.pickling import by_value, effects, layout, transient
+
+_POINTERS = {f"ctypes.c_{name}_p": "ctypes" for name in ("void", "char", "wchar")}
+_POINTERS["_cffi_backend._CDataBase"] = "cffi"
+# Unpickling uses these methods of a dict's subclass before it has its attributes, so they may need `__init__`.
+_DICT_HOOKS = ("__getattr__", "__new__", "__setattr__", "__setitem__")
+
+
+def reduce_state(value: Any) -> Any:
+    """Return a reduction, or NotImplemented. Raise TypeError if a copy would have a pointer into this process."""
+    if (kind := type(value)).__module__ == "sys" and vars(sys).get(kind.__name__) is value:
+        return getattr, (sys, kind.__name__)
+    if _is_pointer(value):
+        raise TypeError("it points to the memory of compiled code")
+    if issubclass(kind, defaultdict | Counter):
+        return _reduce_dict(value)
+    is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
+    if is_set and layout.pickling_owners(kind) == [set] and not layout.library_name(kind):
+        return vars(copyreg)["_reconstructor"], (kind, set, [*set.__iter__(value)]), value.__getstate__()
+    if (base := _immutable_base(kind)) is None:
+        return by_value.reduce_lock(value)
+    (contents,) = base.__getnewargs__(value)
+    with suppress(Exception):
+        if base.__eq__(kind.__new__(kind, *value.__getnewargs__()), value):
+            return NotImplemented
+    return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
+
+
+def _is_pointer(value: Any) -> bool:
+    """Return whether an object is a pointer of ctypes, or a library's wrapper that has nothing but pointers of cffi.
+
+    `pickle` refuses `c_void_p`, but not its subclasses. cffi rejects a placeholder without using it, so the wrapper has
+    to become one.
+    """
+    if _library_of_pointer(kind := type(value)) == "ctypes":
+        return bool(value)
+    parts = layout.own_dict(value).values() if layout.has_only_attributes(kind) and layout.library_name(kind) else ()
+    is_wrapper = bool(parts) and all(_library_of_pointer(type(each)) == "cffi" for each in parts)
+    return is_wrapper and not layout.has_own_pickling(kind)
+
+
+@layout.once_per_class
+def _library_of_pointer(kind: type) -> str | None:
+    return next(filter(None, map(_POINTERS.get, map(layout.library_name, kind.__mro__))), None)
+
+
+def _reduce_dict(value: Any) -> Any:
+    """Reduce a subclass of `defaultdict` or `Counter`, whose inherited pickle also leaves out the attributes."""
+    kind, base = type(value), defaultdict if issubclass(type(value), defaultdict) else Counter
+    if kind is base or kind in copyreg.dispatch_table or layout.pickling_owners(kind) not in ([], [base]):
+        return NotImplemented
+    if any(getattr(kind, name, None) is not getattr(base, name, None) for name in _DICT_HOOKS):
+        return NotImplemented
+    attributes, slots = state if type(state := value.__getstate__()) is tuple else (state, {})
+    kinds = map(type, [*(attributes or {}).values(), *slots.values()])
+    if any(transient.is_handle(each) or hasattr(each, "close") for each in kinds):
+        return NotImplemented  # Only the constructor can open such a resource again.
+    slots |= {"default_factory": value.default_factory} if base is defaultdict else {}
+    return vars(copyreg)["__newobj__"], (kind,), (attributes, slots), None, iter(dict.items(value))
+
+
+@layout.once_per_class
+def _immutable_base(kind: type) -> Any:
+    """Return the built-in base of a user's class that has a `__new__` without effects, and no pickling of its own."""
+    owners = layout.pickling_owners(kind) if type(kind.__new__) is FunctionType else []
+    if owners and "_make" in vars(owners[0]) and kind.__new__ is not owners[0].__new__:  # Its base is a named tuple.
+        del owners[0]
+    if owners not in ([tuple], [str], [bytes], [int], [float]) or kind in copyreg.dispatch_table:
+        return None
+    return None if layout.library_name(kind) or any(map(_may_act_when_created, kind.__mro__)) else owners[0]
+
+
+def _may_act_when_created(kind: type) -> bool:
+    """Return whether a class's `__new__` changes something, or uses a function or a mutable global that may."""
+    if type(new := kind.__new__) is not FunctionType:
+        return False
+    found = effects.of(new.__code__)
+    used: Any = (new.__globals__[each.path[0]] for each in found if each.path[0] in new.__globals__)
+    has_statement = any(each.action == effects.DROPS for each in found)
+    return has_statement or records_instances(kind) or any(map(layout.has_identity, map(type, used)))
+
+
+@layout.once_per_class
+def records_instances(kind: type) -> bool:
+    """Return whether the user's code that unpickling runs changes something else, such as a counter or a registry."""
+    hooks = ("__new__", "__setstate__", *(["__init__"] if layout.has_own_pickling(kind) else ()))
+    for name in () if layout.library_name(kind) else hooks:
+        if code := getattr(getattr(kind, name, None), "__code__", None):
+            own = effects.local_variables(code) - set(code.co_varnames[: name == "__new__"])  # The class is shared.
+            for action, path, *_ in effects.of(code):
+                is_method = action == effects.DROPS and len(path) > 1 and not str(path[-1]).endswith("__")
+                if path == ("next",) or (path[0] not in own and (is_method or action == effects.ASSIGNS)):
+                    return True
+    return False
