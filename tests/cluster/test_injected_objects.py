@@ -93,3 +93,11 @@ def test_such_a_global_causes_a_warning_if_the_script_has_assigned_it(tmp_path):
     line = "lazy.CLIENT = store.Client('other'); service.look = lambda: lazy.CLIENT"
     done = run(tmp_path, line, imports="lazy, service, store")
     assert (done.stdout, "lazy.CLIENT is not the same" in done.stderr) == ("False\n", True)
+
+
+@pytest.mark.warns
+def test_so_does_one_that_this_function_cannot_have_stored(tmp_path):
+    (tmp_path / "lazy.py").write_text("def __getattr__(name): return None")
+    line = "exec('lazy.CLI' + 'ENT = store.Client(2)'); service.look = lambda: lazy.CLIENT or store.CLIENT"
+    done = run(tmp_path, line, imports="lazy, service, store")
+    assert (done.stdout, "lazy.CLIENT is not the same" in done.stderr) == ("False\n", True)

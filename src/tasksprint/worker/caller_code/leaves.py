@@ -200,7 +200,7 @@ class Leaves:
         except Unavailable:
             raise
         except Exception as error:
-            raise Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from None
+            raise Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from error
 
     def share_items(self, numbers: set[int]) -> None:
         """Make the containers that have got copies of the script's items share those, as they do in the script.

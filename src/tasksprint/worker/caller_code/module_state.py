@@ -567,10 +567,11 @@ class ModuleState:
 
     def _is_added_on_demand(self, holder: int, step: Step, error: Unavailable) -> bool:
         """Return whether a missing field needs no warning, because an ORM or a module's `__getattr__` will add it."""
-        if type(value := self._objects[holder]) is ModuleType and "__getattr__" in vars(value):
-            return self._is_untouched(holder, step, self._own_values.changes.may_be_changed)
-        is_of_class = "AttributeError: type object" in str(error) and str(error).endswith(f" {effects.name_of(step)!r}")
-        return is_of_class and self._is_untouched(holder, step, self._own_values.changes.is_named)
+        value, cause, changes = self._objects[holder], error.__cause__, self._own_values.changes
+        if type(value) is ModuleType and _may_store(vars(value).get("__getattr__")):
+            return self._is_untouched(holder, step, changes.may_be_changed)
+        missing = cause.name if type(cause) is AttributeError and isinstance(cause.obj, type) else MISSING
+        return missing == effects.name_of(step) and self._is_untouched(holder, step, changes.is_named)
 
     def _is_untouched(self, holder: int, step: Step, may_be_changed: Callable[[Difference], bool]) -> bool:
         field = Difference(holder, self._own_values.users.route_of(holder), step, MISSING, MISSING)
@@ -607,6 +608,14 @@ class ModuleState:
                 return True
             part = self._records[part].parent
         return False
+
+
+def _may_store(function: Any) -> bool:
+    """Return whether a module's `__getattr__` may have added a global in the script, as it will then do here."""
+    if type(function) is not FunctionType:
+        return False
+    names = {"globals", *graph.DYNAMIC_ACCESS}.intersection(function.__code__.co_names)
+    return bool(names or bytecode.globals_assigned(function.__code__))
 
 
 def _new_instance(kind: Any, record: Record) -> Any:
