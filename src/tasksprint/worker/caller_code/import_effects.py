@@ -10,10 +10,11 @@ from functools import partial
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code import other_threads
 from tasksprint.worker.caller_code.counterparts import Counterparts
 from tasksprint.worker.caller_code.grown_lists import without
 from tasksprint.worker.caller_code.related_values import may_be_address
-from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 
@@ -23,13 +24,13 @@ class ImportEffects:
         self.is_rewound = False  # Whether a block of `undone` with `rewinds` is running.
 
     @contextmanager
-    def undone(self, *, rewinds: bool, kept: Collection[str]) -> Iterator[None]:
+    def undone(self, module: str, *, rewinds: bool, kept: Collection[str]) -> Iterator[None]:
         """Undo what an import in the block does to the compared objects.
 
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
-        The objects of the `kept` packages are not rewound.
+        The objects of the `kept` packages are not rewound. `module` is "" for the script, which has its own warning.
         """
-        own, (plain, others) = self._own, self._plain_and_others()
+        own, (plain, others), threads = self._own, self._plain_and_others(), other_threads.positions()
         # A call may import hundreds of modules. Copying a plain object takes less time than looking for changes in it.
         containers = _containers(plain)
         copies = [each.copy() for each in containers.values()]
@@ -57,15 +58,20 @@ class ImportEffects:
             self.is_rewound = was_rewound
             containers = _containers(plain)  # The import may have replaced a `__dict__`.
             after = {number: layout.fields_again(value, before[number]) for number, value in others.items()}
-            of_plain = {number: dict(enumerate(it) if type(it) is list else it) for number, it in containers.items()}
+            of_plain = {number: _fields_in(it) for number, it in containers.items()}
             for number in rewound:
                 own.remember(number, of_plain.get(number, after.get(number)))
             for each, copy in zip(containers.values(), copies, strict=True):
                 _refill(each, copy)
-            for restorer in filter(None, restorers):
-                restorer()
-            for number in (it for it in reversed(after) if after[it] is not before[it]):
+            found = [restorer() for restorer in filter(None, restorers)]
+            for number in (different := [it for it in reversed(after) if after[it] is not before[it]]):
                 self.restore(number, before[number])
+            of_copies = map(layout.changed_steps, of_plain.values(), map(_fields_in, copies))
+            if module and other_threads.may_have_run(threads) and (different or any(found) or any(of_copies)):
+                notices.warn(
+                    f"a worker has imported {module} while other threads were running, which may have seen earlier "
+                    "values in your modules, or lost what they stored there: import it before the threads start"
+                )
 
     def _plain_and_others(self) -> tuple[dict[int, Any], dict[int, Any]]:
         """Return the *plain* objects, which are lists and instances that have only a `__dict__`, and the others.
@@ -148,6 +154,10 @@ class ImportEffects:
 def _containers(plain: dict[int, Any]) -> dict[int, Any]:
     """Return the list or the `__dict__` in which each plain object has its state."""
     return {number: each if type(each) is list else layout.own_dict(each) for number, each in plain.items()}
+
+
+def _fields_in(container: Any) -> dict[Step, Any]:
+    return dict(enumerate(container) if type(container) is list else container)
 
 
 def _refill(container: Any, items: Any) -> None:

@@ -198,7 +198,7 @@ class ImportedModules:
     @contextmanager
     def importing_script(self) -> Iterator[None]:
         """Undo what the script does to modules in the block. Their state includes its effects and its later changes."""
-        with self._working(), self._keeping_state(rewinds=True):
+        with self._working(), self._keeping_state("", rewinds=True):
             yield
         self._state.import_effects.end_rewinding()
         for function in (it for each in self.imports.unrepeated.values() for it in each if it.startswith("@")):
@@ -239,7 +239,7 @@ class ImportedModules:
                 )
 
     def _import(self, name: str, *, rewinds: bool) -> BaseException | None:
-        with self._keeping_state(rewinds=rewinds):
+        with self._keeping_state(name, rewinds=rewinds):
             try:
                 import_unasked(name)
             except (Exception, SystemExit) as error:
@@ -258,16 +258,16 @@ class ImportedModules:
         return settings.write(name, {key: each for key, each in values.items() if key not in kept})
 
     @contextmanager
-    def _keeping_state(self, *, rewinds: bool, kept: Sequence[str] = ()) -> Iterator[None]:
-        """Undo what the imports in the block do to the state that has been applied, which includes their effects.
+    def _keeping_state(self, module: str, *, rewinds: bool, kept: Sequence[str] = ()) -> Iterator[None]:
+        """Undo what an import in the block does to the state that has been applied, which includes its effects.
 
-        With `rewinds`, the imports do not see the script's changes, except for those to the `kept` libraries.
+        With `rewinds`, the import does not see the script's changes, except for those to the `kept` libraries.
         """
         before = {name: settings.read_library(name, keys) for name, keys in self._settings.items()}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
         chosen = self._of_initializer.union(self._records.hints.settings) if rewinds else set()
         of_process = {key: each for key, each in settings.changed().items() if key in chosen} if chosen else {}
-        with self._state.import_effects.undone(rewinds=rewinds, kept=kept):
+        with self._state.import_effects.undone(module, rewinds=rewinds, kept=kept):
             yield
         settings.apply(each for key, each in of_process.items() if key not in settings.changed())
         os.environ.update(variables)
@@ -318,7 +318,7 @@ class ImportedModules:
                 stack.enter_context(self._working())
                 if is_outermost:
                     kept = self.imports.late.get(KEPT + name, [()])[0]
-                    stack.enter_context(self._keeping_state(rewinds=late is None, kept=kept))
+                    stack.enter_context(self._keeping_state(name, rewinds=late is None, kept=kept))
                     for each in self.imports.late.get(FIRST + name, [()])[0]:
                         with suppress(Exception, SystemExit):  # `_repeat_imports` tries again, and warns.
                             import_unasked(each)

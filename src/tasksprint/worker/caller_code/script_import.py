@@ -9,8 +9,6 @@ from __future__ import annotations
 import gc
 import marshal
 import pickle
-import sys
-import threading
 from collections import ChainMap, Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -84,14 +82,6 @@ def _reset(kept: type, new: type, class_data: Sequence[str]) -> None:
 def _assign(kind: type, name: str, value: Any) -> None:
     with suppress(AttributeError):  # The fields of a ctypes structure are final.
         layout.set_field(kind, name, value)
-
-
-def is_in_use_by_threads(namespace: dict[str, Any]) -> bool:
-    """Return whether another thread is executing a function of the script."""
-    from traceback import walk_stack
-
-    others = (top for thread, top in sys._current_frames().items() if thread != threading.get_ident())
-    return any(frame.f_globals is namespace for top in others for frame, _ in walk_stack(top))
 
 
 def run(source: Source, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:

@@ -201,15 +201,19 @@ def is_generator(value: Any) -> bool:
 
 
 def restorer(value: Any, *, is_large_kept: bool = False) -> Callable[[], object] | None:
-    """Return a function that undoes any change to an object's items and attributes, or to a generator's state."""
-    if is_generator(value) and digest(value):  # One without a pickle cannot be copied.
-        return partial(overwrite, value, deepcopy(value))
+    """Return a function that undoes any change to an object's items and attributes, or to a generator's state.
+
+    That function returns True if it has found a change in a generator, a container or an array.
+    """
+    if is_generator(value) and (state := digest(value)):  # One without a pickle cannot be copied.
+        copy = deepcopy(value)
+        return lambda: digest(value) != state and overwrite(value, copy)
     if type(value) in (list, dict, set, deque):
         items, copy = gc.get_referents(value), value.copy()
-        return lambda: list(map(id, gc.get_referents(value))) == list(map(id, items)) or overwrite(value, copy)
+        return lambda: list(map(id, gc.get_referents(value))) != list(map(id, items)) and overwrite(value, copy)
     if layout.is_array(value) and (is_large_kept or value.nbytes <= CHECKED_BYTES):
         copy = value.copy()
-        return lambda: value.tobytes() == copy.tobytes() or overwrite(value, copy)
+        return lambda: value.tobytes() != copy.tobytes() and overwrite(value, copy)
     if layout.is_open(type(value)) and layout.has_identity(type(value)):
         return partial(layout.set_fields, value, layout.fields_of(value))
     return None

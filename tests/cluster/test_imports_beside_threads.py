@@ -1,0 +1,70 @@
+"""A worker rewinds the modules for a late import, and resets them afterwards. It warns if a thread can notice that."""
+
+import pytest
+from tests.cluster.running import script
+
+CONFIG = """
+import random
+class Options: ...
+RATE, SEEN, ROWS, DICE, OPTIONS = 1, set(), [], random.Random(1), Options()
+"""
+# The two threads meet in `builtins`, so that the other one runs in the middle of the import.
+LATE = "import builtins\nfor _ in 'ab': getattr(builtins, 'meet', int)()"
+SCRIPT = """
+import threading, config, late, tasksprint
+{change}
+def work(barrier):
+    barrier.wait()
+    {store}
+    barrier.wait()
+def look():
+    barrier = threading.Barrier(2)
+    __import__("builtins").__dict__.update(meet=barrier.wait)
+    threading.Thread(target=work, args=[barrier]).start()
+    import late
+    return config.RATE
+with tasksprint.Executor(1) as ex: ex.submit(look).result()
+"""
+WARNING = "has imported late while other threads were running"
+
+
+def run(folder, change="", store="", text=SCRIPT):
+    (folder / "config.py").write_text(CONFIG)
+    (folder / "late.py").write_text(LATE)
+    return script(folder, text.format(change=change, store=store)).stderr
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("change", "store"),
+    [
+        ("config.RATE = 2", ""),
+        ("", "config.ROWS.append(1)"),
+        ("", "config.OPTIONS.size = 1"),
+        ("", "config.SEEN.add(1)"),
+        ("", "config.DICE.random()"),
+    ],
+)
+def test_a_warning_names_an_import_that_hides_a_change_from_a_thread_or_undoes_one(tmp_path, change, store):
+    assert run(tmp_path, change, store).count(WARNING) == 1
+
+
+def test_there_is_none_if_nothing_changes(tmp_path):
+    assert run(tmp_path) == ""
+
+
+def test_there_is_none_if_the_other_thread_only_waits(tmp_path):
+    text = """
+        import concurrent.futures, sys, threading, time, config, late, tasksprint
+        config.RATE = 2
+        def is_waiting(top): return (top.f_back.f_code.co_name, top.f_code.co_name) == ("result", "wait")
+        def work(caller):
+            while not is_waiting(sys._current_frames()[caller]): time.sleep(0.01)
+            import late
+            return config.RATE
+        def look():
+            with concurrent.futures.ThreadPoolExecutor(1) as threads:
+                return threads.submit(work, threading.get_ident()).result()
+        with tasksprint.Executor(1) as ex: assert ex.submit(look).result() == 2
+    """
+    assert run(tmp_path, text=text) == ""
