@@ -68,3 +68,21 @@ def test_there_is_none_if_the_other_thread_only_waits(tmp_path):
         with tasksprint.Executor(1) as ex: assert ex.submit(look).result() == 2
     """
     assert run(tmp_path, text=text) == ""
+
+
+def test_there_is_none_if_the_other_thread_only_sleeps(tmp_path):
+    text = """
+        import os, threading, time, config, late, tasksprint
+        config.RATE = 2
+        def beat():
+            while True: time.sleep(1_000)
+        def start():
+            (thread := threading.Thread(target=beat, daemon=True)).start()
+            used = -1
+            while used != (used := time.clock_gettime_ns(time.pthread_getcpuclockid(thread.ident))): time.sleep(0.2)
+            return config.RATE
+        with tasksprint.Executor(1) as ex:
+            assert ex.submit(start).result() == 2
+            ex.submit(lambda: late.__name__).result()
+    """
+    assert run(tmp_path, text=text) == ""

@@ -51,7 +51,7 @@ class Cipher:
     def length(self): return ffi.dlopen(None).strlen(self._state.get())
 """
 SCRIPT = """
-import collections, ctypes, sqlite3, sys, shelf
+import collections, ctypes, sys, shelf
 if __name__ != "__main__": print("imported", file=sys.stderr)
 {lines}
 def look(): return {call}
@@ -105,21 +105,14 @@ def test_a_marker_keeps_its_identity_in_a_restored_actor(tmp_path):
 
 
 DICTS = """
+import hashlib
 class Tree(collections.defaultdict):
+    __slots__ = ("top", "__dict__")
     def __init__(self): super().__init__(Tree)
-class Words(collections.Counter):
-    __slots__ = ("source",)
-class Stored(collections.Counter):
-    def __init__(self, *items):
-        super().__init__(*items)
-        self.link = sqlite3.connect(":memory:")
-class Logged(collections.defaultdict):
-    def __init__(self, *arguments):
-        super().__init__(*arguments)
-        self.log = []
-    def __setitem__(self, key, value):
-        self.log.append(key)
-        super().__setitem__(key, value)
+class Hashed(collections.defaultdict):
+    def __init__(self, factory):
+        super().__init__(factory)
+        self.make, self.sum = factory, hashlib.sha256()
 """
 
 
@@ -128,12 +121,10 @@ class Logged(collections.defaultdict):
     [
         ("SHEET = shelf.Sheet(); SHEET.width = 4", "SHEET.widths['B'], SHEET.widths.sheet is SHEET"),
         ("TREE = Tree(); TREE['a']['b'] = 1; TREE.top = TREE", "TREE['a']['b'], len(TREE['c']['d']), TREE.top is TREE"),
-        ("WORDS = Words('aab'); WORDS.source, WORDS.size = 'text', 3", "WORDS, WORDS.source, WORDS.size"),
-        ("WORDS = Stored('aab')", "WORDS, WORDS.link.total_changes"),
-        ("SEEN = Logged(int); SEEN['a'] = 1", "SEEN['a'], SEEN.log"),
+        ("COUNTS = Hashed(int)", "COUNTS['a'], COUNTS.sum.hexdigest()"),
     ],
 )
-def test_a_subclass_of_defaultdict_or_counter_keeps_its_factory_and_attributes(tmp_path, lines, call):
+def test_the_constructor_of_a_defaultdicts_subclass_runs_again_only_if_it_expects_the_factory(tmp_path, lines, call):
     assert not is_imported_for(tmp_path, DICTS + lines, call)
 
 
@@ -144,7 +135,7 @@ def test_a_subclass_of_defaultdict_or_counter_keeps_its_factory_and_attributes(t
         ("TEXT = shelf.Text(b'abc', ctypes.c_void_p)", "TEXT.length()", True),
         ("class Name(ctypes.c_char_p): ...\nNAME = Name(b'abc' * 3)", "NAME.value", True),
         ("TEXT = shelf.Text(b'abc')", "TEXT.text", False),
-        ("NULL = shelf.Handle()", "NULL.value", False),
+        ("CODES = [shelf.Handle(it) for it in (0, 1, -1)]", "[it.value for it in CODES]", False),
     ],
 )
 def test_a_pointer_of_ctypes_comes_from_an_import_of_the_script_if_a_call_uses_it(tmp_path, lines, call, is_needed):

@@ -10,9 +10,9 @@ from functools import partial
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code import other_threads
 from tasksprint.worker.caller_code.counterparts import Counterparts
 from tasksprint.worker.caller_code.grown_lists import without
+from tasksprint.worker.caller_code.other_threads import OtherThreads
 from tasksprint.worker.caller_code.related_values import may_be_address
 from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
@@ -30,7 +30,7 @@ class ImportEffects:
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         The objects of the `kept` packages are not rewound. `module` is "" for the script, which has its own warning.
         """
-        own, (plain, others), threads = self._own, self._plain_and_others(), other_threads.positions()
+        own, (plain, others), threads = self._own, self._plain_and_others(), OtherThreads()
         # A call may import hundreds of modules. Copying a plain object takes less time than looking for changes in it.
         containers = _containers(plain)
         copies = [each.copy() for each in containers.values()]
@@ -67,10 +67,11 @@ class ImportEffects:
             for number in (different := [it for it in reversed(after) if after[it] is not before[it]]):
                 self.restore(number, before[number])
             of_copies = map(layout.changed_steps, of_plain.values(), map(_fields_in, copies))
-            if module and other_threads.may_have_run(threads) and (different or any(found) or any(of_copies)):
+            if module and threads.may_have_run() and (different or any(found) or any(of_copies)):
                 notices.warn(
                     f"a worker has imported {module} while other threads were running, which may have seen earlier "
-                    "values in your modules, or lost what they stored there: import it before the threads start"
+                    "values in your modules, or lost what they stored there: import it in the call or the initializer "
+                    "that starts the threads, before it does so"
                 )
 
     def _plain_and_others(self) -> tuple[dict[int, Any], dict[int, Any]]:

@@ -10,8 +10,9 @@ from functools import reduce
 from types import ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import other_threads, script_import
+from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
+from tasksprint.worker.caller_code.other_threads import OtherThreads
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
 from tasksprint.worker.caller_code.spared_files import SparedFiles
@@ -53,7 +54,7 @@ class ImportedScript:
 
     def _run(self, source: Source, wanted: str) -> None:
         self._held.rebound = source.rebound
-        if any(each is vars(self._module) for each in other_threads.scopes(other_threads.positions().values())):
+        if OtherThreads().are_in(vars(self._module)):
             notices.warn(
                 f"a worker has imported the script for its global {wanted!r} while other threads were running, which "
                 "may have seen the first values of globals: use it once in an initializer, or move it into a module"

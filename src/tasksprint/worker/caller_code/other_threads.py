@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 from collections.abc import Iterable, Iterator
 from types import FrameType
 from typing import Any
@@ -12,25 +13,37 @@ from tasksprint.worker.caller_code.resolved_paths import is_user_scope
 from tasksprint.worker.pickling.layout import own_dict
 
 
-def positions() -> dict[int, FrameType]:
-    """Return the innermost frame of each other thread."""
+class OtherThreads:
+    """The other threads, as they are when this object is created."""
+
+    def __init__(self) -> None:
+        self._tops = _innermost_frames()
+        # The clocks are read in opposite orders, so that the time between two readings never counts as theirs.
+        self._used_ns = -time.thread_time_ns() + time.process_time_ns()
+
+    def are_in(self, namespace: dict[str, Any]) -> bool:
+        return any(each is namespace for each in _scopes(self._tops.values()))
+
+    def may_have_run(self) -> bool:
+        """Return whether one has since run the user's code. Sleeping, or waiting in a library, does not count."""
+        if time.process_time_ns() - time.thread_time_ns() <= self._used_ns:
+            return False
+        before, after = self._tops, _innermost_frames()
+        waiting = {key for key, top in before.items() if after.get(key) is top and not _is_users(top.f_globals)}
+        others = (top for key, top in [*before.items(), *after.items()] if key not in waiting)
+        return any(map(_is_users, _scopes(others)))
+
+
+def _innermost_frames() -> dict[int, FrameType]:
     return {thread: top for thread, top in sys._current_frames().items() if thread != threading.get_ident()}
 
 
-def scopes(tops: Iterable[FrameType | None]) -> Iterator[dict[str, Any]]:
+def _scopes(tops: Iterable[FrameType | None]) -> Iterator[dict[str, Any]]:
     """Yield the globals of some frames, and of their callers."""
     for frame in tops:
         while frame:
             yield frame.f_globals
             frame = frame.f_back
-
-
-def may_have_run(before: dict[int, FrameType]) -> bool:
-    """Return whether one has run the user's code since `positions` was called. Waiting in a library does not count."""
-    after = positions()
-    waiting = {thread for thread, top in before.items() if after.get(thread) is top and not _is_users(top.f_globals)}
-    others = (top for thread, top in [*before.items(), *after.items()] if thread not in waiting)
-    return any(map(_is_users, scopes(others)))
 
 
 def _is_users(scope: dict[str, Any]) -> bool:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import copyreg
 import sys
-from collections import Counter, defaultdict
+from collections import defaultdict
 from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import by_value, effects, layout, transient
+from tasksprint.worker.pickling import by_value, effects, layout
 
+_ADDRESS_MIN = 1 << 16  # A smaller pointer is null, or a constant such as a handle's number.
 _POINTERS = {f"ctypes.c_{name}_p": "ctypes" for name in ("void", "char", "wchar")}
 _POINTERS["_cffi_backend._CDataBase"] = "cffi"
 # Unpickling uses these methods of a dict's subclass before it has its attributes, so they may need `__init__`.
@@ -27,7 +28,7 @@ def reduce_state(value: Any) -> Any:
         return getattr, (sys, kind.__name__)
     if _is_pointer(value):
         raise TypeError("it points to the memory of compiled code")
-    if issubclass(kind, defaultdict | Counter):
+    if issubclass(kind, defaultdict):
         return _reduce_dict(value)
     is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
     if is_set and layout.pickling_owners(kind) == [set] and not layout.library_name(kind):
@@ -48,7 +49,7 @@ def _is_pointer(value: Any) -> bool:
     to become one.
     """
     if _library_of_pointer(kind := type(value)) == "ctypes":
-        return bool(value)
+        return int.from_bytes(bytes(value), sys.byteorder, signed=True) >= _ADDRESS_MIN
     parts = layout.own_dict(value).values() if layout.has_only_attributes(kind) and layout.library_name(kind) else ()
     is_wrapper = bool(parts) and all(_library_of_pointer(type(each)) == "cffi" for each in parts)
     return is_wrapper and not layout.has_own_pickling(kind)
@@ -60,18 +61,29 @@ def _library_of_pointer(kind: type) -> str | None:
 
 
 def _reduce_dict(value: Any) -> Any:
-    """Reduce a subclass of `defaultdict` or `Counter`, whose inherited pickle also leaves out the attributes."""
-    kind, base = type(value), defaultdict if issubclass(type(value), defaultdict) else Counter
-    if kind is base or kind in copyreg.dispatch_table or layout.pickling_owners(kind) not in ([], [base]):
+    """Reduce a subclass of `defaultdict` whose constructor does not expect the factory that its pickle passes to it.
+
+    Any other keeps its pickle, because its constructor may create attributes that cannot be copied.
+    """
+    kind = type(value)
+    if kind in copyreg.dispatch_table or layout.has_own_pickling(kind) or not _misreads_factory(value):
         return NotImplemented
-    if any(getattr(kind, name, None) is not getattr(base, name, None) for name in _DICT_HOOKS):
+    if any(getattr(kind, name, None) is not getattr(defaultdict, name, None) for name in _DICT_HOOKS):
         return NotImplemented
     attributes, slots = state if type(state := value.__getstate__()) is tuple else (state, {})
-    kinds = map(type, [*(attributes or {}).values(), *slots.values()])
-    if any(transient.is_handle(each) or hasattr(each, "close") for each in kinds):
-        return NotImplemented  # Only the constructor can open such a resource again.
-    slots |= {"default_factory": value.default_factory} if base is defaultdict else {}
+    slots["default_factory"] = value.default_factory
     return vars(copyreg)["__newobj__"], (kind,), (attributes, slots), None, iter(dict.items(value))
+
+
+def _misreads_factory(value: Any) -> bool:
+    """Return whether `__init__` takes no argument, or stores its first one in an attribute that is not the factory."""
+    if type(constructor := type(value).__init__) is not FunctionType or value.default_factory is None:
+        return False
+    own, *others = effects.parameters(code := constructor.__code__)
+    stores = (it for it in effects.of(code) if it.action == effects.ASSIGNS and it.path[:-1] == (own,))
+    names = (each.path[1] for each in stores if each.arguments == (tuple(others[:1]),))
+    attributes, factory = layout.own_dict(value), value.default_factory
+    return (code.co_argcount == 1 and not others) or any(attributes.get(it, factory) is not factory for it in names)
 
 
 @layout.once_per_class
