@@ -382,7 +382,7 @@ class _LinkedPickler(_DefinitionPickler):
         return make, arguments, state, *others
 
     def _explain(self, value: Any, error: Exception) -> str:
-        return f"{self._subject.describe(value)} cannot be pickled: {error}"
+        return f"{self._subject.describe(value)} cannot be pickled: {str(error) or type(error).__name__}"
 
     def _digest(self, attribute: Any) -> bytes:
         """Return the digest of a class attribute. A worker sets only those that have changed."""
