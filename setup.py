@@ -41,6 +41,7 @@ EXTENSIONS = {  # name: what it includes (changes rebuild it)
     ],
     "pieces": ["parts.h", "pieces_count.h", "pieces_merge.h", "pieces_sort.h"],
     "records": ["groups.h", "parts.h", "records.h", "records_join.h", "records_sort.h"],
+    "referents": [],
     "syncer": ["syncer.h"],
 }
 

@@ -31,6 +31,7 @@ if __name__ == "__main__":
         import concurrent.futures, multiprocessing
         pool = concurrent.futures.ProcessPoolExecutor(int(sys.argv[2]), multiprocessing.get_context("spawn"))
     with pool:
+        {calls}
         print(list(pool.map(lab.work, range(2 * int(sys.argv[2])))))
 """
 ITEM = "import uuid\nclass Item:\n    def __init__(self, value): self.value = value\n"
@@ -46,9 +47,9 @@ def numbered_modules(text: str, count: int) -> Files:
     return {f"part{number}": text for number in range(count)}
 
 
-def program(module: str = "", result: str = "x", *, definitions: str = "", setup: str = "pass") -> Files:
+def program(module: str = "", result: str = "x", *, definitions: str = "", setup: str = "", calls: str = "") -> Files:
     """Return a script, and the module `lab` whose function it calls."""
-    script = SCRIPT.format(definitions=definitions, setup=setup)
+    script = SCRIPT.format(definitions=definitions, setup=setup, calls=calls)
     return {"script": script, "lab": f"{module}\ndef work(x): return {result}\n"}
 
 
@@ -82,7 +83,7 @@ def linked_list(scale: int) -> Files:
     return program(f"{ITEM}HEAD = None\nfor _ in range({2_000 * scale}): HEAD = Item(HEAD)", "bool(HEAD)")
 
 
-def plugins(scale: int, setup: str = "pass") -> Files:
+def plugins(scale: int, setup: str = "") -> Files:
     methods = repeated("    def check#(self, limits=[#]): return limits", 20)
     parts = numbered_modules(f"import lab\nclass Plugin(lab.Item):\n{methods}", 100 * scale)
     load = f"def load():\n    for at in range({len(parts)}): __import__(f'part{{at}}')\n"
@@ -100,6 +101,12 @@ def late_imports(scale: int) -> Files:
     return parts | program(ITEM + items + change + load, "load()", setup="lab.change(); lab.load()")
 
 
+def large_global(scale: int) -> Files:
+    """The script also submits 200 calls that use a list of records."""
+    rows = f"ROWS = [dict(id=at, name=str(at)) for at in range({50_000 * scale})]\ndef look(at): return ROWS[at]"
+    return program(definitions=rows, calls="print([pool.submit(look, at).result() for at in range(200)])")
+
+
 SHAPES: dict[str, Callable[[int], Files]] = {
     "empty": lambda scale: program(),
     "long-script": long_script,
@@ -109,6 +116,7 @@ SHAPES: dict[str, Callable[[int], Files]] = {
     "changed-keys": changed_keys,
     "linked-list": linked_list,
     "late-imports": late_imports,
+    "large-global": large_global,
     "plugins": plugins,
     "loaded-plugins": lambda scale: plugins(scale, "lab.load()"),
 }

@@ -50,6 +50,7 @@ nested = {"a": [1, 2], "b": [3], "c": {"k": 1.5}, "d": {1}, "e": (collections.de
 ordered, pairs, functions = collections.OrderedDict(a=1, b=1), [Pair([])], [other["rate"], counter]
 times = [datetime.date.min, datetime.datetime.now(datetime.UTC), decimal.Decimal("1.0")]
 flat, table = list(range(2000)), dict.fromkeys(range(2000))
+rows = [{"id": at, "tags": [at]} for at in range(1000)]
 """
 
 CHANGES = [
@@ -73,6 +74,8 @@ CHANGES = [
     ("times", "times[2] = decimal.Decimal('1.00')"),
     ("flat", "flat[1] = 1.0"),
     ("table", "table[5] = 0"),
+    ("rows", "rows[500]['tags'][0] = 500.0"),
+    ("rows", "rows[500]['name'] = rows[500].pop('tags')"),
     ("step", "step()"),
     ("step", "step.calls = 1"),
     ("functions", "other['RATE'] = 2"),
@@ -116,7 +119,6 @@ def test_a_seal_holds_until_the_pickle_changes(script, name, change):
     [
         "value = [numpy.zeros(2)]",
         "value = {1: bytearray(2)}",
-        "value = [[at] for at in range(1000)]",
         "class Zone(datetime.tzinfo): pass\nvalue = [datetime.time(tzinfo=Zone())]",
         "value = [iter([1, 2])]",
         "value = [Point(1)]; watcher = weakref.ref(value[0])",
@@ -127,3 +129,8 @@ def test_a_seal_holds_until_the_pickle_changes(script, name, change):
 def test_a_global_has_no_seal_if_that_would_be_wrong_or_slow(script, text):
     exec(text, script)
     assert seals.seal("value", script["value"], 2) is None
+
+
+def test_many_plain_containers_have_no_seal_without_the_compiled_module(script, monkeypatch):
+    monkeypatch.setattr(seals.referents, "COMPILED", False)
+    assert seals.seal("rows", script["rows"], 2) is None

@@ -5,6 +5,7 @@
 - `lines`: formatting key-value pairs as text.
 - `leaves`: SHA-256 of fixed-size chunks.
 - `batches`: the ends of CSV rows, and the buckets of join keys.
+- `referents`: checking a global of the script for changes.
 - `genome`: the root finder's genetic operators.
 - `nonce`: the miner's nonce search.
 - `syncer`: durable writes on a thread that never takes the GIL.

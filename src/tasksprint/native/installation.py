@@ -6,7 +6,7 @@ import os
 from importlib import import_module
 from importlib.util import find_spec
 
-MODULES = ("batches", "genome", "leaves", "lines", "nonce", "pieces", "records", "syncer")
+MODULES = ("batches", "genome", "leaves", "lines", "nonce", "pieces", "records", "referents", "syncer")
 # The environment variable that turns off the warning about missing compiled modules.
 SILENCE = "TASKSPRINT_NO_FALLBACK_WARNING"
 

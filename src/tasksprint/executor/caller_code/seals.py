@@ -17,11 +17,11 @@ from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from collections.abc import Callable, Iterable
 from enum import Enum
 from itertools import chain
-from operator import is_
 from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.pickling import pickles
+from tasksprint.native import referents
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, layout
 
@@ -78,7 +78,7 @@ class _Structure:
         self._holders: list[Any] = []  # The parts that can change, each followed by the separator.
         self._dicts: list[Any] = []  # The collector leaves out keys that are strings.
         self._named: list[Any] = []  # The classes, functions and modules that the pickle has only by name.
-        self._copied: list[tuple[dict[str, Any], str]] = []  # The globals that are pickled with their functions.
+        self._copied: list[tuple[dict[str, Any], str, Any]] = []  # The globals that are pickled with their functions.
 
     def seal(self, value: Any) -> Seal | None:
         seen, level = {id(value): value}, [value]
@@ -108,26 +108,21 @@ class _Structure:
             new = {id(each): each for each in [*found, *gc.get_referents(*entered)] if type(each) not in _ATOMS}
             level = [each for key, each in new.items() if key not in seen]
             seen.update(new)
-        if len(self._holders) > LONG_ITEMS and _CONTAINERS.issuperset(map(type, self._holders)):
-            return None  # Pickling many plain containers runs no Python code, and is faster than this test.
-        items, token = self._items(), abc.get_cache_token()  # `ABC.register` changes the token.
-        return lambda held=seen: (  # type: ignore[misc]
-            len(now := self._items()) == len(items)
-            and all(map(is_, now, items))
-            and token == abc.get_cache_token()
+        is_plain = len(self._holders) > LONG_ITEMS and _CONTAINERS.issuperset(map(type, self._holders))
+        if is_plain and not referents.COMPILED:
+            return None  # Pickling many plain containers runs no Python code, and is faster than the fallback.
+        parts, token = referents.parts_of(self._holders, self._dicts), abc.get_cache_token()
+        return lambda held=value: (  # type: ignore[misc]
+            referents.are_unchanged(self._holders, self._dicts, parts)
+            and all(namespace.get(name) is each for namespace, name, each in self._copied)
+            and token == abc.get_cache_token()  # `ABC.register` changes the token.
             and all(map(self._is_named, self._named))
         )
-
-    def _items(self) -> list[Any]:
-        items = gc.get_referents(*self._holders)
-        items += chain.from_iterable(map(dict.keys, self._dicts))
-        items += (namespace.get(name) for namespace, name in self._copied)
-        return items
 
     def _copied_with(self, function: FunctionType) -> Iterable[Any]:
         namespace = function.__globals__
         names = () if namespace is vars(sys.modules["__main__"]) else bytecode.globals_used(function)
-        self._copied += ((namespace, name) for name in names)
+        self._copied += ((namespace, name, namespace.get(name)) for name in names)
         return map(namespace.get, names)
 
     def _is_named(self, part: Any) -> bool:

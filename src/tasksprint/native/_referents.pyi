@@ -1,0 +1,3 @@
+from typing import Any
+
+def are_unchanged(holders: list[Any], dicts: list[Any], parts: list[Any]) -> bool: ...
