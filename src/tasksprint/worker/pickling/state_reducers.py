@@ -49,10 +49,10 @@ def _is_pointer(value: Any) -> bool:
     to become one.
     """
     if _library_of_pointer(kind := type(value)) == "ctypes":
-        return int.from_bytes(bytes(value), sys.byteorder, signed=True) >= _ADDRESS_MIN
-    parts = layout.own_dict(value).values() if layout.has_only_attributes(kind) and layout.library_name(kind) else ()
+        return int.from_bytes(memoryview(value).tobytes(), sys.byteorder, signed=True) >= _ADDRESS_MIN
+    parts = layout.own_dict(value).values() if "_cffi_backend" in sys.modules and layout.library_name(kind) else ()
     is_wrapper = bool(parts) and all(_library_of_pointer(type(each)) == "cffi" for each in parts)
-    return is_wrapper and not layout.has_own_pickling(kind)
+    return is_wrapper and layout.has_only_attributes(kind) and not layout.has_own_pickling(kind)
 
 
 @layout.once_per_class
@@ -65,25 +65,28 @@ def _reduce_dict(value: Any) -> Any:
 
     Any other keeps its pickle, because its constructor may create attributes that cannot be copied.
     """
-    kind = type(value)
-    if kind in copyreg.dispatch_table or layout.has_own_pickling(kind) or not _misreads_factory(value):
+    if (names := _uses_of_argument(kind := type(value))) is None or (factory := value.default_factory) is None:
         return NotImplemented
-    if any(getattr(kind, name, None) is not getattr(defaultdict, name, None) for name in _DICT_HOOKS):
+    if kind in copyreg.dispatch_table or (names and all(layout.own_dict(value).get(it) is factory for it in names)):
         return NotImplemented
     attributes, slots = state if type(state := value.__getstate__()) is tuple else (state, {})
-    slots["default_factory"] = value.default_factory
-    return vars(copyreg)["__newobj__"], (kind,), (attributes, slots), None, iter(dict.items(value))
+    state = attributes, slots | {"default_factory": factory}
+    return vars(copyreg)["__newobj__"], (kind,), state, None, iter(dict.items(value))
 
 
-def _misreads_factory(value: Any) -> bool:
-    """Return whether `__init__` takes no argument, or stores its first one in an attribute that is not the factory."""
-    if type(constructor := type(value).__init__) is not FunctionType or value.default_factory is None:
-        return False
-    own, *others = effects.parameters(code := constructor.__code__)
+@layout.once_per_class
+def _uses_of_argument(kind: Any) -> list[str] | None:
+    """Return the attributes in which `__init__` stores its first argument, or [] if it takes none.
+
+    Return None if it does something else with that, or cannot be bypassed.
+    """
+    has_hook = any(getattr(kind, name, None) is not getattr(defaultdict, name, None) for name in _DICT_HOOKS)
+    if has_hook or layout.has_own_pickling(kind) or type(kind.__init__) is not FunctionType:
+        return None
+    own, *others = effects.parameters(code := kind.__init__.__code__)
     stores = (it for it in effects.of(code) if it.action == effects.ASSIGNS and it.path[:-1] == (own,))
-    names = (each.path[1] for each in stores if each.arguments == (tuple(others[:1]),))
-    attributes, factory = layout.own_dict(value), value.default_factory
-    return (code.co_argcount == 1 and not others) or any(attributes.get(it, factory) is not factory for it in names)
+    names = [each.path[1] for each in stores if each.arguments == (tuple(others[:1]),)]
+    return names if names or (code.co_argcount == 1 and not others) else None
 
 
 @layout.once_per_class

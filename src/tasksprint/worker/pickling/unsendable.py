@@ -34,7 +34,7 @@ class Unsendable:
         if name in ("__isabstractmethod__", "__set_name__"):  # Python asks for these when it builds a class.
             raise AttributeError(name)
         original = _original(self, name)
-        # ctypes asks for this to convert an argument. See "Calling functions with your own custom data types".
+        # ctypes asks for this attribute if it cannot convert an argument, and then converts that instead.
         return getattr(original, name, original) if name == "_as_parameter_" else getattr(original, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
