@@ -22,6 +22,7 @@ from tasksprint.executor.caller_code import changed_results, lazy_fields, librar
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of, imported_code, read_source
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place
+from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.owners import Owner
 from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, called_from, in_order, is_user_scope
@@ -347,7 +348,7 @@ def module_of(name: str) -> str:
 def running_frames() -> Iterator[FrameType]:
     """Yield the frames of the main thread and of this one, each from the innermost."""
     # A list that still held this function's own frame would keep the callers' arguments alive.
-    frames: list[Any] = [sys._current_frames().get(threading.main_thread().ident or 0), sys._getframe()]
+    frames: list[Any] = [current_frames().get(threading.main_thread().ident or 0), sys._getframe()]
     while frames:
         if (frame := frames.pop(0)) is not None:
             yield frame

@@ -18,6 +18,7 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook
+from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.changed_settings import ChangedSettings
@@ -251,7 +252,7 @@ def is_service(thread: threading.Thread) -> bool:
     fields: Mapping[str, Any] = vars(thread)
     module = getattr(fields.get("_target") or type(thread), "__module__", None) or ""
     if module == "concurrent.futures.thread":  # The thread of a pool has no state while it waits for work.
-        frame = sys._current_frames().get(thread.ident or 0)
+        frame = current_frames().get(thread.ident or 0)
         while frame is not None and frame.f_globals.get("__name__", "").startswith(_POOL_MODULES):
             frame = frame.f_back
         return frame is None

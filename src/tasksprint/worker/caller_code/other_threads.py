@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from types import FrameType
 from typing import Any
 
+from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.worker.caller_code.resolved_paths import is_user_scope
 from tasksprint.worker.pickling.layout import own_dict
 
@@ -35,7 +36,7 @@ class OtherThreads:
 
 
 def _innermost_frames() -> dict[int, FrameType]:
-    return {thread: top for thread, top in sys._current_frames().items() if thread != threading.get_ident()}
+    return {thread: top for thread, top in current_frames().items() if thread != threading.get_ident()}
 
 
 def _scopes(tops: Iterable[FrameType | None]) -> Iterator[dict[str, Any]]:
