@@ -108,8 +108,8 @@ class _Structure:
             new = {id(each): each for each in [*found, *gc.get_referents(*entered)] if type(each) not in _ATOMS}
             level = [each for key, each in new.items() if key not in seen]
             seen.update(new)
-        is_plain = len(self._holders) > LONG_ITEMS and _CONTAINERS.issuperset(map(type, self._holders))
-        if is_plain and not referents.COMPILED:
+        is_slow = not referents.COMPILED and len(self._holders) > LONG_ITEMS
+        if is_slow and _CONTAINERS.issuperset(map(type, self._holders)):
             return None  # Pickling many plain containers runs no Python code, and is faster than the fallback.
         parts, token = referents.parts_of(self._holders, self._dicts), abc.get_cache_token()
         return lambda held=value: (  # type: ignore[misc]

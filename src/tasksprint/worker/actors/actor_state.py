@@ -239,7 +239,7 @@ def _reduce_sentinel(value: object) -> Any:
     if name := next((name for name, each in vars(sys.modules["__main__"]).items() if each is value), ""):
         return global_named, (name,)
     found = ((getattr, (sys.modules[module], *route)) for module, route in sentinels.places_of(value) if not route[1:])
-    return next(found, sentinels.reduce(value))
+    return next(found, None) or sentinels.reduce(value)
 
 
 def _reduce_loop(value: Any) -> Any:

@@ -63,11 +63,12 @@ class ImportEffects:
                 own.remember(number, of_plain.get(number, after.get(number)))
             for each, copy in zip(containers.values(), copies, strict=True):
                 _refill(each, copy)
-            found = [restorer() for restorer in filter(None, restorers)]
+            leaves_changed = [restorer() for restorer in filter(None, restorers)]
             for number in (different := [it for it in reversed(after) if after[it] is not before[it]]):
                 self.restore(number, before[number])
-            of_copies = map(layout.changed_steps, of_plain.values(), map(_fields_in, copies))
-            if module and threads.may_have_run() and (different or any(found) or any(of_copies)):
+            # This is lazy, so the plain objects are compared only if another thread has run.
+            plain_changed = map(layout.changed_steps, of_plain.values(), map(_fields_in, copies))
+            if module and threads.may_have_run() and (different or any(leaves_changed) or any(plain_changed)):
                 notices.warn(
                     f"a worker has imported {module} while other threads were running, which may have seen earlier "
                     "values in your modules, or lost what they stored there: import it in the call or the initializer "

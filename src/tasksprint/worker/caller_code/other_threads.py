@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from traceback import walk_stack
 from types import FrameType
 from typing import Any
 
@@ -19,14 +20,15 @@ class OtherThreads:
 
     def __init__(self) -> None:
         self._tops = _innermost_frames()
-        # The clocks are read in opposite orders, so that the time between two readings never counts as theirs.
+        # The CPU time of the other threads. Reading this thread's clock first overestimates it, and `may_have_run`
+        # reads it last, so the time between the two readings is never taken for their work.
         self._used_ns = -time.thread_time_ns() + time.process_time_ns()
 
     def are_in(self, namespace: dict[str, Any]) -> bool:
         return any(each is namespace for each in _scopes(self._tops.values()))
 
     def may_have_run(self) -> bool:
-        """Return whether one has since run the user's code. Sleeping, or waiting in a library, does not count."""
+        """Return whether one may have run the user's code since then, instead of sleeping or waiting in a library."""
         if time.process_time_ns() - time.thread_time_ns() <= self._used_ns:
             return False
         before, after = self._tops, _innermost_frames()
@@ -39,14 +41,12 @@ def _innermost_frames() -> dict[int, FrameType]:
     return {thread: top for thread, top in current_frames().items() if thread != threading.get_ident()}
 
 
-def _scopes(tops: Iterable[FrameType | None]) -> Iterator[dict[str, Any]]:
+def _scopes(tops: Iterable[FrameType]) -> Iterator[dict[str, Any]]:
     """Yield the globals of some frames, and of their callers."""
-    for frame in tops:
-        while frame:
-            yield frame.f_globals
-            frame = frame.f_back
+    return (frame.f_globals for top in tops for frame, _ in walk_stack(top))
 
 
 def _is_users(scope: dict[str, Any]) -> bool:
-    """The node's own entry point is also named `__main__`, but the script has taken its place in `sys.modules`."""
+    """Return whether these are the globals of the script or of one of the user's modules."""
+    # The node's own entry point is also named `__main__`, but the script has taken its place in `sys.modules`.
     return is_user_scope(scope) and scope is own_dict(sys.modules.get(scope["__name__"]))

@@ -17,18 +17,17 @@ script's if that is possible without sharing a unique name. Otherwise the user g
 from __future__ import annotations
 
 import builtins
-import gc
 import sys
 from abc import ABCMeta
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import takewhile
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.sdk.thread_frames import without_collection
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on
@@ -97,7 +96,8 @@ class ProcessData:
         """Return whether a field is in a group that this worker keeps. A missing field starts no fresh import."""
         top, has_evidence = field.top_route, self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
-            with _without_collection():
+            # The syntax trees of a large package have no cycles, but would start many collections.
+            with without_collection():
                 self._decided[top] = not self._is_touched(top) and self._decide(top)
             if self._hashed.is_in_conflict(top) and self._varying(top):
                 reason = "it is built with `hash`, which differs in each process, and the script may have changed it"
@@ -241,18 +241,6 @@ class ProcessData:
         own = fields_on([top[:1], *self._routes[1][top]], {top[0]: sys.modules.get(str(top[0]))})
         own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
         return {route: fields for route, fields in own.items() if route in fresh}
-
-
-@contextmanager
-def _without_collection() -> Iterator[None]:
-    """Pause the garbage collector. The syntax trees of a large package have no cycles, but set it off many times."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def _is_single_name(field: _Varying) -> bool:

@@ -43,7 +43,7 @@ def may_be_marker(value: object) -> bool:
 
 
 def _has_plain_class(value: Any) -> bool:
-    metaclass: Any = type(kind := type(value))  # One that defines `__eq__` has no hash for the cache.
+    metaclass: Any = type(kind := type(value))  # If it defines `__eq__`, the class cannot be a key of the cache.
     return metaclass.__hash__ is object.__hash__ and _is_plain(kind)
 
 
@@ -75,9 +75,9 @@ def _markers_in(module: str, size: int) -> list[tuple[int, tuple[str, ...]]]:
 
 @cache
 def _constants_in(module: str) -> dict[tuple[str, Any], set[Any]]:
-    """For each line like `NAME = Kind("a")` that a module's import runs, return the constants under the two names.
+    """Return `{("NAME", "Kind"): {"a", None}}` for each line like `NAME = Kind("a")` that a module's import runs.
 
-    A worker's import may lack any other marker.
+    None is included because it is the usual default of an attribute. A worker's import may lack any other marker.
     """
     found, constants = {}, set[Any]()
     with suppress(Exception):  # A compiled module has no code.
