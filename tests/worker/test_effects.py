@@ -63,6 +63,10 @@ def test_a_call_is_listed_with_each_alternative_of_its_arguments_but_not_with_ea
         ("__name__ == '__main__'", {2, 3, 4}),
         ("'__main__' == __name__ and x", {2, 3, 4}),
         ("__name__ != '__main__'", set()),
+        ("__name__ in '__main__'", {2, 3, 4}),
+        ("__name__ in ['__main__', 'builtins']", {2, 3, 4}),
+        ("__name__ in {'__main__', '__mp_main__'}", set()),
+        ("__name__ not in ('__main__',)", set()),
     ],
 )
 def test_the_guarded_lines(test, lines):

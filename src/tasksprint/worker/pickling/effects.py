@@ -15,6 +15,7 @@ from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.pickling.bytecode import globals_assigned, has_operation, imported_at, steps_of
+from tasksprint.worker.pickling.module_locations import SPAWNED
 
 # A path stands for an expression such as `a.b["c"]()`. It has a variable, and then the names of attributes, keys in
 # tuples of their own, and RESULT. If the expression does not start with a variable, the path starts with "", with
@@ -171,8 +172,15 @@ def guarded_at(code: CodeType, line: int) -> list[Effect]:
 
 def guarded_lines(code: CodeType, package: str = "") -> set[int]:
     """Return the lines of a module that are under `if __name__ == "__main__":`."""
-    found = of(code, package) if "__name__" in code.co_names and "__main__" in code.co_consts else ()
+    may_have_guard = "__name__" in code.co_names and any(_selects_main(((each,),)) for each in code.co_consts)
+    found = of(code, package) if may_have_guard else ()
     return {line for each in found if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
+
+
+def _selects_main(path: Path) -> bool:
+    """Return whether a path is a constant for which `__name__ in constant` is true in a script, but not in a worker."""
+    names = path[0][0] if len(path) == 1 and type(path[0]) is tuple else ()
+    return type(names) in (str, tuple, frozenset) and "__main__" in names and SPAWNED not in names
 
 
 def globals_replaced(values: Iterable[Any], namespace: dict[str, Any]) -> set[str]:
@@ -313,7 +321,8 @@ class _Reader:
     def _compute(self, name: str, operand: Any, values: list[_Value]) -> None:
         paths = [each.path for each in values]
         path = (DEFINITION,) if "FUNCTION" in name else paths[0] if name == "IS_OP" else ("",)
-        if operand == "==" and ("__name__",) in paths and (("__main__",),) in paths:
+        is_equal = operand == "==" and ("__name__",) in paths and (("__main__",),) in paths
+        if is_equal or ((name, operand, paths[0]) == ("CONTAINS_OP", 0, ("__name__",)) and _selects_main(paths[1])):
             path = (GUARD,)
         self._note(READS, (), values)
         self.stack.append(_Value(path, _inputs(values)))
