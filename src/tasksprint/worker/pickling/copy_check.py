@@ -199,6 +199,15 @@ def _is_users_attribute(kind: type, name: Any) -> bool:
     return is_users and all(map(is_native, pickling_owners(kind))) and not transient.is_cache(kind, name)
 
 
+def _is_whole_container(kind: type) -> bool:
+    """Return whether instances have items that can be set, and a pickle with all of their attributes.
+
+    The name of such an attribute is no sign that it is disposable. cachetools keeps the items in `_Cache__data`.
+    """
+    hooks = "__getstate__", "__reduce__", "__reduce_ex__"
+    return hasattr(kind, "__setitem__") and all(getattr(kind, it) is getattr(object, it) for it in hooks)
+
+
 def _is_pointer(value: Any) -> bool:
     """Return whether a compiled object's member may be an address, as in shapely. A lost number is usually small."""
     return type(value) is int and 1 << 20 < value < 1 << 48 and not value % 8
@@ -341,7 +350,8 @@ class _Walk:
             return
         is_setting = self._is_exact and _is_flat([old, new])  # Such as `use_cache = False`.
         is_empty = (is_blank(new) or is_blank(old)) and not is_setting
-        if not (transient.is_cache(kind, name) and (is_empty or transient.is_internal(kind, name))):
+        is_contents = self._is_exact and (is_setting or type(old) is type(new) is dict) and _is_whole_container(kind)
+        if is_contents or not (transient.is_cache(kind, name) and (is_empty or transient.is_internal(kind, name))):
             self._part(old, new, _ATTRIBUTE, name)
 
     def _contents(self, old: Any, new: Any, native: type) -> None:
