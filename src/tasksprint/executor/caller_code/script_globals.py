@@ -24,7 +24,7 @@ from typing import Any
 import xxhash
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import definitions, lenders, script_source, seals
+from tasksprint.executor.caller_code import definitions, lenders, named_nans, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_globals import (
     SourceEntry,
@@ -185,6 +185,8 @@ class ScriptGlobals:
             name = waiting.pop()
             if name in found or name in _SET_BY_NODE:
                 continue
+            if name in named_nans.MODULES:
+                checked[name] = self._entry(name, named_nans.entry(name))
             if name not in namespace and name not in checked:
                 if name in self._globals and name not in self._set_by_initializer and "." not in name:
                     found[name] = self._replace(name, _DELETED)
@@ -335,7 +337,7 @@ class ScriptGlobals:
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
             found.flaws.needs_import, found.flaws.includes = True, included_in(subject)
-        elif seals.stamp(value) is None:
+        elif seals.stamp(value) is None or named_nans.references(made):
             self._link(subject, found, checked)
         found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
@@ -380,6 +382,7 @@ class ScriptGlobals:
         if id(value) not in references and (missing := wanted.keys() - references.keys()):
             self._check_lenders(subject, missing, kinds, checked)
             references |= self._borrow(subject, missing, found, checked)
+        references |= (nans := named_nans.references(whole))
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
@@ -388,6 +391,7 @@ class ScriptGlobals:
         if references or is_special or definitions.has_inner(own, value):
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
+            found.pickled.names.update(named_nans.used_by(found.pickled) if nans else ())
             found.pickled.assigned |= whole.assigned
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.

@@ -1,0 +1,33 @@
+"""`numpy.nan` and `math.nan` keep their identity in globals, since nothing else makes a NaN equal to another."""
+
+from tests.cluster.running import script
+
+
+def test_each_kind_of_global_has_the_very_object_also_after_a_change(tmp_path):
+    text = """
+        import math, numpy, tasksprint
+        from numpy import nan
+        BLANKS, LABELS = [None, nan, math.nan, float("nan")], {nan: "blank"}
+        COLUMN = numpy.array(["a", nan] * 100_000, dtype=object)
+        class Row: blank = nan
+        def look(default=nan):
+            kinds = [(it is numpy.nan, it is math.nan) for it in (*BLANKS, nan, default, Row.blank)]
+            return kinds, LABELS.get(numpy.nan), sum(it in BLANKS for it in COLUMN)
+        with tasksprint.Executor(1) as ex:
+            for _ in range(2):
+                assert ex.submit(look).result() == look()
+                BLANKS.append(nan)
+            print(look()[1:])
+    """
+    assert script(tmp_path, text).stdout == "('blank', 100000)\n"
+
+
+def test_a_worker_does_not_need_numpy_for_it(tmp_path):
+    text = """
+        import numpy, sys, tasksprint
+        BLANKS = [numpy.nan]
+        def hide(): sys.modules["numpy"] = None
+        with tasksprint.Executor(1, initializer=hide) as ex:
+            print(ex.submit(lambda: BLANKS).result())
+    """
+    assert script(tmp_path, text).stdout == "[nan]\n"
