@@ -233,22 +233,6 @@ def test_a_repeated_import_that_cannot_succeed_runs_at_most_twice(tmp_path):
     assert done.stderr.count("this import has failed with FileExistsError") == 1
 
 
-@pytest.mark.parametrize(
-    ("lines", "rate"),
-    [
-        ("for each in [lab.rate]: each.cache_clear()", 2),
-        ("lab.reset()", 2),
-        ("if not lab.SIZE: lab.rate.cache_clear()", 1),
-    ],
-)
-def test_a_cache_that_the_import_fills_is_cleared_if_the_script_clears_it(tmp_path, lines, rate):
-    lab = "import functools\nSIZE = 1\n@functools.cache\ndef rate(number): return number * SIZE\nFIRST = rate(1)\n"
-    (tmp_path / "lab.py").write_text(lab + "def reset(): rate.cache_clear()")
-    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lab.rate, 1).result(), lab.rate(1))"
-    done = script(tmp_path, f"import lab, tasksprint\nlab.SIZE = 2\n{lines}\n{call}")
-    assert (done.stdout, done.stderr) == (f"{rate} {rate}\n", "")
-
-
 @pytest.mark.parametrize(("reading", "is_shared"), [("", True), ("open(__file__).close()", False)])
 def test_later_workers_use_the_fresh_import_of_the_first_unless_it_reads_a_file(tmp_path, reading, is_shared):
     lab = f"""

@@ -15,6 +15,7 @@ from types import CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from tasksprint.executor.caller_code.cache_changes import has_one_result, has_run, is_users_cache
 from tasksprint.executor.caller_code.fixed_attributes import (
     has_constant_defaults,
     is_defined_at_top,
@@ -279,10 +280,10 @@ class ModuleObjects:
 
     def _is_added_cache(self, value: Any) -> bool:
         """Return whether a cached function is not the one of its name in a worker, as after `m.f = cache(m.f)`."""
-        if not _is_users_cache(value):
+        if not is_users_cache(value):
             return False
         holder, _, name = getattr(value, "__qualname__", "").rpartition(".")
-        return Place(value.__module__, holder, name) in self.script.uses.assigned and not _has_one_result(value)
+        return Place(value.__module__, holder, name) in self.script.uses.assigned and not has_one_result(value)
 
     def _listed(self, node: NumberedObject) -> dict[Step, Any]:
         """Return the attributes and items of an object that its record lists."""
@@ -294,7 +295,7 @@ class ModuleObjects:
         if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
         if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
-            return self._state_of_cache(value) if _is_users_cache(value) else {}
+            return self._state_of_cache(value) if is_users_cache(value) else {}
         found = layout.fields_of(value)
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
@@ -351,7 +352,7 @@ class ModuleObjects:
         if type(cached.__wrapped__) is FunctionType and has_constant_defaults(cached.__wrapped__):
             found["__wrapped__"] = cached.__wrapped__
         # The script may have changed the result, as in `get_settings().rate = 2`.
-        is_named = _has_one_result(cached) and cached.__name__ in self.script.mentioned
+        is_named = has_one_result(cached) and cached.__name__ in self.script.mentioned
         if is_named and layout.is_open(type(result := cached())):
             found[layout.CONTENTS] = result
         return found
@@ -371,7 +372,7 @@ class ModuleObjects:
         elif kind == graph.MODULE:
             content = signature.split()[1]
         elif kind == graph.NAMED:
-            content, is_whole = (value.__module__, value.__qualname__, _has_run(value)), bool(fields)
+            content, is_whole = (value.__module__, value.__qualname__, has_run(value)), bool(fields)
         elif kind == graph.SCRIPT:
             content = value.__qualname__
             found.names.add(content.partition(".")[0])
@@ -455,21 +456,6 @@ def _marshalled(code: CodeType) -> bytes:
 
 def _place_in(kind: type, step: Step) -> Place:
     return Place(kind.__module__, kind.__qualname__, str(step))
-
-
-def _is_users_cache(value: Any) -> bool:
-    is_cached = type(value) is by_value.CachedFunction and hasattr(value, "__wrapped__")
-    return is_cached and may_be_user_module(value.__module__)
-
-
-def _has_run(value: Any) -> bool:
-    return _is_users_cache(value) and value.cache_info().currsize > 0
-
-
-def _has_one_result(cached: Any) -> bool:
-    code = getattr(cached.__wrapped__, "__code__", None)
-    has_inputs = code is None or code.co_argcount or code.co_kwonlyargcount or code.co_freevars
-    return _has_run(cached) and not has_inputs
 
 
 def _is_library_name(function: FunctionType) -> bool:

@@ -14,7 +14,7 @@ from itertools import islice
 from types import FunctionType
 from typing import Any
 
-from tasksprint.executor.caller_code import object_hints, script_code, script_names, watches
+from tasksprint.executor.caller_code import cache_changes, object_hints, script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place, place_of
@@ -28,7 +28,7 @@ from tasksprint.worker.caller_code.owners import route_to
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, bytecode, layout, transient
-from tasksprint.worker.pickling.by_value import NAMED, CachedFunction, makers_of
+from tasksprint.worker.pickling.by_value import NAMED, makers_of
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 from tasksprint.worker.pickling.shared_memory import digest_of_map, updated_file
 
@@ -48,6 +48,7 @@ class ModuleSnapshots:
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         # The proxies on which those call a method that can raise, and the attributes that they assign in user modules.
         self._initialized: set[Place | None] = set()
+        self.lost_changes = cache_changes.LostChanges()
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -60,9 +61,7 @@ class ModuleSnapshots:
         self._joined: dict[int, list[int]] = {}  # See `ModuleObjects.join`.
         self._uploads: dict[int, Shared] = {}  # By the number of the upload.
         self._watches = watches.Watches()
-        # The user modules and the script's globals to which the snapshot refers.
-        self._base_modules: set[str] = set()
-        self._base_names: set[str] = set()
+        self._base_needs = Pickled(b"", [])  # It lists the modules and the script's globals that the snapshot needs.
         self._early_classes = [name for name, it in vars(sys.modules["__main__"]).copy().items() if _has_hook(it)]
         self._leaf_bytes, self._covered = 0, set[str]()
         # The pickled changes, with empty data if there are none. Its modules and names include those of the snapshot.
@@ -72,6 +71,7 @@ class ModuleSnapshots:
     def note_initializer(self, initializer: object) -> None:
         codes = script_code.functions_run_by(initializer)
         self._of_initializer = set(map(route_to, codes))
+        self.lost_changes.note_initializer(codes)
         (uses := ModuleUses()).add_changes_by(codes)
         self._initialized.update(each for each in uses.assigned if may_be_user_module(each.module))
         calls = (code.objects_on(each.path)[-2:] for code in codes for each in code.effects if each.is_for_effect)
@@ -147,7 +147,8 @@ class ModuleSnapshots:
         uses = tuple(script_names.uses_of(script, steps, roots))
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
-        cached = [(it, nodes[it].value) for it in records if it in nodes and type(nodes[it].value) is CachedFunction]
+        named = {it: nodes[it].value for it in records if it in nodes and issubclass(type(nodes[it].value), NAMED)}
+        self.lost_changes.report(named.values(), script)
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         maps = [(it, each) for it, each in opaque if updated_file(each) and (id(each), None) in script.assigned_fields]
         hints = Hints(
@@ -162,7 +163,7 @@ class ModuleSnapshots:
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             of_initializer=self._of_initializer,
             seeded=script.seeded_modules(),
-            empty_caches={it for it, each in cached if each.__module__ in modules and not each.cache_info().currsize},
+            caches=cache_changes.stale(named, script),
             subclasses=known.subclasses,
             early_classes=self._early_classes,
             receivers={number: each.receivers for number, each in self._base.items() if each.receivers},
@@ -228,8 +229,8 @@ class ModuleSnapshots:
                 if are_imported and (found.record.kind == graph.ROOT or found.record.parent >= 0):
                     findable.add(number)
                 waiting += [*found.parts, found.record.parent]
-                self._base_modules |= found.modules
-                self._base_names |= found.names
+                self._base_needs.modules |= found.modules
+                self._base_needs.names |= found.names
         new = islice(self._base.items(), size, None) if self._owner and len(self._base) > size else ()
         sent = (number for number, it in new if it.record.kind == graph.LEAF and it.record.content[1] is not None)
         for number, group in self._objects.join(sent).items():
@@ -311,8 +312,8 @@ class ModuleSnapshots:
             self._uploads = self._uploads_of(each.record for each in [*self._base.values(), *self._changes.values()])
         made = plain(records) if records else Pickled(b"", [])
         made.given = self._uploads_of(records.values())
-        made.modules = self._base_modules.union(*(each.modules for each in self._changes.values()))
-        made.names = self._base_names.union(*(each.names for each in self._changes.values()))
+        made.modules = self._base_needs.modules.union(*(each.modules for each in self._changes.values()))
+        made.names = self._base_needs.names.union(*(each.names for each in self._changes.values()))
         self.changes = made
 
     def _uploads_of(self, records: Iterable[Record]) -> dict[int, Shared]:

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Container, Iterable, Iterator, Set
 from contextlib import suppress
 from functools import cached_property, lru_cache, partial
+from inspect import CO_OPTIMIZED
 from itertools import islice, takewhile
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
@@ -115,6 +116,10 @@ class ScriptCode:
             found = (it.path[-1] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
             self._is_assigned[name] = name in self.written or name in found
         return self._is_assigned[name]
+
+    def is_named_by_a_function(self, name: str) -> bool:
+        functions = (each for each in self._module_codes if each.co_flags & CO_OPTIMIZED)
+        return name in self.in_functions or any(name in each.co_names for each in functions)
 
     def origin_of(self, variable: str, value: Any) -> tuple[ModuleType, str] | None:
         """Return the module and the name from which the code has imported a global that it has not changed since."""

@@ -19,7 +19,7 @@ from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
+from tasksprint.worker.caller_code import cached_functions, initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.counterparts import Counterparts, Unavailable
 from tasksprint.worker.caller_code.grown_lists import GrownLists
@@ -395,8 +395,8 @@ class ModuleState:
     def _fill(self, number: int, old: Record | None) -> None:
         """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
         record, value = self._applied[number], self._objects[number]
-        if old is None and number in self._records.hints.empty_caches and type(value) is by_value.CachedFunction:
-            value.cache_clear()  # If the import has filled it, the script has cleared it.
+        if old is None and number in self._records.hints.caches:
+            cached_functions.clear_stale(value, self._records.hints.caches[number])
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)
@@ -435,7 +435,7 @@ class ModuleState:
             self._fill(self._deferred.pop(), None)
         if type(value) is by_value.CachedFunction:
             if (result := new.pop(layout.CONTENTS, MISSING)) is not MISSING:
-                _prime_cache(value, result)
+                cached_functions.prime(value, result)
             self._set(number, own, new)
             return
         if old is not None and type(value) is list and self._lists.merge(number, value, old, record, new):
@@ -637,17 +637,6 @@ def _is_own_dict(kind: type) -> bool:
     codes = (it.__code__ for base in kind.__mro__ if type(it := vars(base).get("__init__")) is FunctionType)
     stores = (each for code in codes for each in effects.of(code) if each.path[1:] == ("__dict__",))
     return any(each.arguments == (each.path[:1],) for each in stores)
-
-
-def _prime_cache(cached: Any, result: Any) -> None:
-    """Make a `functools.cache` function without arguments return `result`, without running its code."""
-    function = cached.__wrapped__
-    code, defaults = function.__code__, function.__defaults__
-    function.__code__, function.__defaults__ = (lambda result: result).__code__, (result,)
-    try:
-        cached()
-    finally:
-        function.__code__, function.__defaults__ = code, defaults
 
 
 def _code_in(module: Any, signature: str) -> CodeType:

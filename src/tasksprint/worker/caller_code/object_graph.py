@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_64_intdigest
 
 from tasksprint.worker.caller_code.array_memory import Placement
+from tasksprint.worker.caller_code.cached_functions import Contents
 from tasksprint.worker.caller_code.owners import Names
 from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -161,7 +162,7 @@ class Hints(NamedTuple):
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     of_initializer: Collection[Route] = ()  # The initializer, and the functions that it may call.
     seeded: Mapping[str, Collection[str]] = {}  # For "random" and "numpy", the modules that it imports after a seed.
-    empty_caches: Collection[int] = ()  # The user's cached functions that have no results.
+    caches: Mapping[int, Contents] = {}  # The user's cached functions that it may have cleared or changed.
     # If the user's code lists subclasses, the module and the name of each class, and of its subclasses.
     subclasses: Mapping[tuple[str, str], Sequence[tuple[str, str]]] = {}
     # Its classes that have a metaclass or `__init_subclass__` from a user module, and are older than all records.

@@ -9,16 +9,15 @@ that only the worker's object has a second holder, or that a cache has the two o
 
 from __future__ import annotations
 
-import gc
 import sys
 import weakref
 from collections import defaultdict
-from itertools import chain, pairwise
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.array_memory import ArrayMemory, is_private_array, root_or_self
-from tasksprint.worker.pickling import by_value, layout, trial_copies
+from tasksprint.worker.caller_code.cached_functions import entries
+from tasksprint.worker.pickling import layout, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Step
 
 
@@ -89,12 +88,8 @@ def is_shared(fields: dict[Step, Any], step: Step) -> bool:
 
 def cached_keys(function: Any) -> dict[int, list[Any]]:
     """Return the keys of a `functools` cache that are atoms, by the `id` of their result, or of an array's root."""
-    parts = gc.get_referents(function) if type(function) is by_value.CachedFunction else []
-    # A cache with a size limit lists each key before its result. One without has them in a dict.
-    is_unlimited = parts and function.cache_info().maxsize is None
-    tables = (it.copy().items() for it in parts if type(it) is dict and it is not vars(function))
     found = defaultdict(list)
-    for key, result in chain(*tables) if is_unlimited else pairwise(parts):
+    for key, result in entries(function):
         if layout.is_atom(key):
             found[id(root_or_self(result))].append(key)
     return found

@@ -1,0 +1,75 @@
+"""What the script does to a `functools` cache reaches the workers, or causes a warning."""
+
+import pytest
+from tests.cluster.running import script
+
+LAB = """
+import functools, os, types
+SIZE = 1
+@functools.cache
+def rate(number): return number * SIZE
+class Rates:
+    @classmethod
+    @functools.lru_cache(8)
+    def of_class(cls, number): return number * SIZE
+    @staticmethod
+    @functools.cache
+    def static(number): return number * SIZE
+@functools.lru_cache
+def settings(): return types.SimpleNamespace(size=SIZE, pid=os.getpid())
+@functools.cache
+def options(name): return {"size": SIZE}
+def reset(): rate.cache_clear()
+rate(1), Rates.of_class(1), Rates.static(1), settings()
+"""
+
+
+def run(folder, lines, call, options=""):
+    (folder / "lab.py").write_text(LAB)
+    end = f"with tasksprint.Executor(1{options}) as ex: print(ex.submit(lambda: {call}).result(), {call})"
+    return script(folder, f"import lab, os, tasksprint\n{lines}\n{end}")
+
+
+@pytest.mark.parametrize(
+    ("lines", "call", "expected"),
+    [
+        ("for each in [lab.rate]: each.cache_clear()", "lab.rate(1)", 2),
+        ("lab.reset()", "lab.rate(1)", 2),
+        ("if not lab.SIZE: lab.rate.cache_clear()", "lab.rate(1)", 1),
+        ("lab.reset(); lab.rate(1)", "lab.rate(1)", 2),
+        ("lab.rate.cache_clear(); lab.rate(5)", "lab.rate(1)", 2),
+        ("lab.Rates.static.cache_clear()", "lab.Rates.static(1) + lab.Rates.of_class(1)", 3),
+        ("lab.Rates.of_class.cache_clear(); lab.Rates.of_class(1)", "lab.Rates.of_class(1)", 2),
+        ("lab.settings().size = 7", "lab.settings().size", 7),
+        ("if not lab.SIZE: lab.settings().size = 7", "lab.settings().pid == os.getpid()", True),
+    ],
+)
+def test_a_cache_that_the_import_fills_follows_the_script(tmp_path, lines, call, expected):
+    done = run(tmp_path, f"lab.SIZE = 2\n{lines}", call)
+    assert (done.stdout, done.stderr) == (f"{expected} {expected}\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("start", ["from lab import options", LAB], ids=["module", "script"])
+@pytest.mark.parametrize("lines", ["options('a')['size'] = 7", "found = options('a'); found.update(size=7)"])
+def test_a_changed_result_that_is_not_sent_causes_one_warning(tmp_path, start, lines):
+    done = run(tmp_path, f"{start}\n{lines}", "options('a')['size']")
+    assert done.stderr.count("the script changes a result of the cached function options") == 1
+
+
+@pytest.mark.parametrize(
+    ("lines", "call", "options", "expected"),
+    [
+        ("found = lab.options('a'); found = dict(found); found['size'] = 7", "lab.options('a')['size']", "", 1),
+        ("lab.options('a')['size'] = 7", "lab.SIZE", "", 1),
+        (
+            "lab.options('a')['size'] = 7\ndef start(): lab.options('a')['size'] = 7",
+            "lab.options('a')['size']",
+            ", initializer=start",
+            7,
+        ),
+    ],
+)
+def test_there_is_no_warning_if_the_calls_lack_nothing(tmp_path, lines, call, options, expected):
+    done = run(tmp_path, lines, call, options)
+    assert (done.stdout, done.stderr) == (f"{expected} {expected}\n", "")
