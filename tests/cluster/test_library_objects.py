@@ -167,22 +167,11 @@ def test_such_objects_arrive_on_a_machine_that_shares_no_files(tmp_path):
     assert done.stdout == "(3, 'top', 0, True)\n" * 2
 
 
-def test_a_lexer_of_pygments_works_although_only_its_first_instance_completes_its_class(tmp_path):
-    lines = "from pygments import lexers, token\nLEXER = lexers.PythonLexer(ensurenl=False)"
-    assert not is_imported_for(tmp_path, lines, "[(it is token.Name, text) for it, text in LEXER.get_tokens('x = 1')]")
-
-
 FACTORIES = """
 class Unbound: ...
 class Field:  # As in WTForms.
     def __new__(cls, name=None): return super().__new__(cls) if name else Unbound()
     def __init__(self, name): self.name, self.own = name, self
-class Once(type):
-    def __call__(cls):
-        if not hasattr(cls, "made"): cls.made = super().__call__()
-        return cls.made
-class Single(metaclass=Once):
-    def __init__(self): print("constructed", end=" ")
 """
 
 
@@ -190,11 +179,6 @@ class Single(metaclass=Once):
 def test_an_instance_keeps_its_class_if_new_chooses_that_by_its_arguments(tmp_path, home):
     call = "type(FIELD).__name__, FIELD.name, FIELD.own is FIELD"
     assert not is_imported_for(tmp_path, f"{FACTORIES}FIELD = {home}Field('a')", call, FACTORIES)
-
-
-def test_the_constructor_of_a_librarys_singleton_does_not_run_again(tmp_path):
-    done = script(tmp_path, SCRIPT.format(lines="ONE = shelf.Single()", call="bool(ONE)"), **write(tmp_path, FACTORIES))
-    assert done.stdout == "constructed True\nTrue\n"
 
 
 @pytest.mark.parametrize("lines", ["del lab.ITEMS['a']", "lab.ITEMS['b'] = 2", "lab.ITEMS.clear()", "lab.resize(3)"])

@@ -38,7 +38,7 @@ from tasksprint.worker.pickling.layout import (
     path_to,
     walk,
 )
-from tasksprint.worker.pickling.state_reducers import reduce_state
+from tasksprint.worker.pickling.state_reducers import is_factory, reduce_state
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -243,7 +243,8 @@ class _DefinitionPickler(pickles.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:
-            return NotImplemented if pickles.is_ordinary(type(value)) else self._overridden(value)
+            is_ordinary = pickles.is_ordinary(kind := type(value)) and not is_factory(kind)
+            return NotImplemented if is_ordinary else self._overridden(value)
         if (covered := self._subject.covered) and id(value) in covered.parts:
             covered.is_used = True
             return int, ()

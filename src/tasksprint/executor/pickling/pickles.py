@@ -145,7 +145,7 @@ def is_ordinary(kind: type) -> bool:
     if name := layout.library_name(kind):
         return name.startswith(("datetime.", "decimal.", "pathlib.")) and not issubclass(kind, BaseException)
     others = (layout.library_name(it) or str(it.__module__).startswith("tasksprint") for it in kind.__mro__[:-1])
-    return layout.is_open(kind) and not any(others) and type(kind.__new__) is not FunctionType
+    return layout.is_open(kind) and not any(others)
 
 
 class Pickler(by_value.Pickler):

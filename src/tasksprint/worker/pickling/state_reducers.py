@@ -10,8 +10,6 @@ import copyreg
 import sys
 from collections import defaultdict
 from contextlib import suppress
-from inspect import signature
-from operator import getitem
 from types import FunctionType
 from typing import Any
 
@@ -32,10 +30,8 @@ def reduce_state(value: Any) -> Any:
         raise TypeError("it points to the memory of compiled code")
     if issubclass(kind, defaultdict):
         return _reduce_dict(value)
-    if _is_factory(kind):
+    if is_factory(kind):
         return object.__new__, (kind,), value.__getstate__()
-    if _is_prepared_by_first_call(kind):
-        return getitem, ((by_value.Call(kind), by_value.Call(object.__new__, kind)), 1), value.__getstate__()
     is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
     if is_set and layout.pickling_owners(kind) == [set] and not layout.library_name(kind):
         return vars(copyreg)["_reconstructor"], (kind, set, [*set.__iter__(value)]), value.__getstate__()
@@ -48,37 +44,13 @@ def reduce_state(value: Any) -> Any:
     return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
 
 
-def _is_plain(kind: type) -> bool:
-    """Return whether a class is all Python, and has neither a pickle of its own nor a finalizer."""
-    has_hook = layout.has_own_pickling(kind) or kind in copyreg.dispatch_table or hasattr(kind, "__del__")
-    return layout.is_open(kind) and not (has_hook or any(map(layout.is_native, kind.__mro__[:-1])))
-
-
 @layout.once_per_class
-def _is_factory(kind: Any) -> bool:
+def is_factory(kind: Any) -> bool:
     """Return whether `__new__` makes an instance of another class if it gets no arguments, as it does from `pickle`."""
-    if type(kind.__new__) is FunctionType and _is_plain(kind):
+    has_hook = layout.has_own_pickling(kind) or kind in copyreg.dispatch_table or hasattr(kind, "__del__")
+    if type(kind.__new__) is FunctionType and not (has_hook or any(map(layout.is_native, kind.__mro__[:-1]))):
         with suppress(Exception):
             return not any(map(_may_act_when_created, kind.__mro__)) and type(kind.__new__(kind)) is not kind
-    return False
-
-
-@layout.once_per_class
-def _is_prepared_by_first_call(kind: type) -> bool:
-    """Return whether a library's metaclass completes a class when it is first called, as for a lexer of Pygments.
-
-    `pickle` does not call the class. A singleton's metaclass does not count, because it stores the instance.
-    """
-    if type(call := type(kind).__call__) is not FunctionType or not layout.library_name(kind):
-        return False
-    found, own = effects.of(code := call.__code__), code.co_varnames[:1]
-    stores = [each for each in found if each.action == effects.ASSIGNS and each.path[:-1] == own]
-    is_once = any(each.action == effects.TESTS and all(it.lines.start in each.lines for it in stores) for each in found)
-    is_new = all(each.path[-2:] == ("__call__", effects.RESULT) for each in found if each.action == effects.RETURNS)
-    with suppress(TypeError, ValueError):
-        signature(kind.__init__).bind(None)  # type: ignore[misc]
-        is_constant = bool(stores) and not any(effects.uses_arguments(code, each) for each in stores)
-        return is_once and is_new and is_constant and _is_plain(kind)
     return False
 
 
