@@ -1,5 +1,6 @@
 """`numpy.nan` and `math.nan` keep their identity in globals, since nothing else makes a NaN equal to another."""
 
+import pytest
 from tests.cluster.running import script
 
 
@@ -31,3 +32,10 @@ def test_a_worker_does_not_need_numpy_for_it(tmp_path):
             print(ex.submit(lambda: BLANKS).result())
     """
     assert script(tmp_path, text).stdout == "[nan]\n"
+
+
+@pytest.mark.parametrize(("lines", "label"), [("", "blank"), ("lab.LABELS[math.nan] = lab.LABELS['b'] = 'new'", "new")])
+def test_a_key_of_a_modules_dict_is_still_found(tmp_path, lines, label):
+    (tmp_path / "lab.py").write_text("import math\nLABELS = {'a': 'letter', math.nan: 'blank'}")
+    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lambda: lab.LABELS.get(math.nan)).result())"
+    assert script(tmp_path, f"import lab, math, tasksprint\n{lines}\n{call}").stdout == f"{label}\n"
