@@ -21,6 +21,9 @@ def settings(): return types.SimpleNamespace(size=SIZE, pid=os.getpid())
 def options(name): return {"size": SIZE}
 def reset(): rate.cache_clear()
 rate(1), Rates.of_class(1), Rates.static(1), settings()
+@functools.cache
+def words(name): return {name, "b", "c", "d"}
+words("a").add("extra")
 """
 
 
@@ -40,6 +43,7 @@ def run(folder, lines, call, options=""):
         ("lab.rate.cache_clear(); lab.rate(5)", "lab.rate(1)", 2),
         ("lab.Rates.static.cache_clear()", "lab.Rates.static(1) + lab.Rates.of_class(1)", 3),
         ("lab.Rates.of_class.cache_clear(); lab.Rates.of_class(1)", "lab.Rates.of_class(1)", 2),
+        ("if not lab.SIZE: lab.words.cache_clear()", "len(lab.words('a'))", 5),
         ("lab.settings().size = 7", "lab.settings().size", 7),
         ("if not lab.SIZE: lab.settings().size = 7", "lab.settings().pid == os.getpid()", True),
     ],
@@ -62,6 +66,8 @@ def test_a_changed_result_that_is_not_sent_causes_one_warning(tmp_path, start, l
     [
         ("found = lab.options('a'); found = dict(found); found['size'] = 7", "lab.options('a')['size']", "", 1),
         ("lab.options('a')['size'] = 7", "lab.SIZE", "", 1),
+        ("if not lab.options('a'): lab.options('a')['size'] = 7", "lab.options('a')['size']", "", 1),
+        ("lab.words('a').add('e'); lab.words.cache_clear(); lab.words('b')", "len(lab.words('b'))", "", 3),
         (
             "lab.options('a')['size'] = 7\ndef start(): lab.options('a')['size'] = 7",
             "lab.options('a')['size']",

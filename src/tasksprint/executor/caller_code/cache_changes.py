@@ -6,17 +6,19 @@ so a change to any other result causes a warning.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code.script_code import ScriptCode
-from tasksprint.worker.caller_code.cached_functions import Contents, caches_in, digests, unwrapped
+from tasksprint.worker.caller_code.cached_functions import Contents, caches_in, digests, entries, unwrapped
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.by_value import CachedFunction
-from tasksprint.worker.pickling.layout import Step
+from tasksprint.worker.pickling.layout import Step, has_identity, is_open
 from tasksprint.worker.pickling.module_locations import may_be_user_module
+
+_Effects = Iterable[tuple[Code, effects.Effect]]
 
 
 def is_users_cache(value: Any) -> bool:
@@ -33,14 +35,17 @@ def has_one_result(cached: Any) -> bool:
     return has_run(cached) and not has_inputs
 
 
+def is_result_sent(cached: Any, script: ScriptCode) -> bool:
+    return has_one_result(cached) and cached.__name__ in script.mentioned and is_open(type(cached()))
+
+
 def stale(values: Mapping[int, Any], script: ScriptCode) -> dict[int, Contents]:
     """Return `Hints.caches` for the objects of some records."""
     caches = [(number, *it) for number, each in values.items() for it in caches_in(each).items()]
     past = list(script.past_effects()) if any(has_run(each) for *_, each in caches) else []
-    cleared = (code.objects_on(each.path)[-2] for code, each in past if each.path[-1] == "cache_clear")
+    steps: dict[Any, list[Step]] = {cached: [] for cached in _cleared(past)}
     # Only the assigned fields are compared, since the line may not have run, and others may differ in each process.
-    steps = {cached: assigned for cached, assigned in _changed(past).items() if has_one_result(cached)}
-    steps |= {cached: [] for cached in map(unwrapped, cleared) if has_run(cached)}
+    steps |= {cached: assigned for cached, assigned in _changed(past).items() if is_result_sent(cached, script)}
     found: dict[int, Contents] = {}
     for number, name, each in caches:
         if is_users_cache(each) and (each in steps or not has_run(each)):
@@ -57,13 +62,16 @@ class LostChanges:
     def note_initializer(self, functions: Iterable[Code]) -> None:
         self._settled.update(_changed((code, each) for code in functions for each in code.effects))
 
-    def report(self, values: Iterable[Any], script: ScriptCode) -> None:
-        """Check the caches among some functions and classes that the workers get."""
+    def report(self, values: Iterable[Any], script: ScriptCode, sent: Container[Any]) -> None:
+        """Check the caches among some functions and classes. `sent` has the `id` of each object of a module."""
         caches = {it for each in values for it in caches_in(each).values() if _is_filled(it)} - self._settled
-        unsent = {it for it in caches if not has_one_result(it) and script.is_named_by_a_function(it.__name__)}
-        # Any function that is not running now may be part of a call.
-        past = (it for it in script.past_effects() if script.own_codes.get(it[0].code, (None, False))[1])
-        for each in unsent.intersection(_changed(past)) if unsent else ():
+        # Any function that is not running now may be part of a call, and so repeat the change.
+        running = {id(code) for code, (_, is_running) in script.own_codes.items() if is_running} if caches else ()
+        past = [each for each in script.past_effects() if id(each[0].code) in running] if caches else []
+        for each in caches.intersection(_changed(past, counts_conditional=False)) - _cleared(past):
+            is_lost = all(has_identity(type(it)) and id(it) not in sent for _, it in entries(each))
+            if not (is_lost and script.is_named_by_a_function(each.__name__)):
+                continue
             self._settled.add(each)
             warn_user(
                 f"the script changes a result of the cached function {each.__qualname__}, but each worker computes its "
@@ -72,10 +80,15 @@ class LostChanges:
             )
 
 
-def _changed(past: Iterable[tuple[Code, effects.Effect]]) -> dict[Any, list[Step]]:
+def _cleared(past: _Effects) -> set[Any]:
+    holders = (code.objects_on(each.path)[-2] for code, each in past if each.path[-1] == "cache_clear")
+    return set(filter(_is_filled, map(unwrapped, holders)))
+
+
+def _changed(past: _Effects, *, counts_conditional: bool = True) -> dict[Any, list[Step]]:
     """Return the cached functions whose results are changed, each with the fields, as `rate` in `get().rate = 2`."""
     found: dict[Any, list[Step]] = {}
-    for code, (action, path, *_) in past:
+    for code, (action, path, lines, *_) in past:
         is_method = action == effects.DROPS and path[-1] in effects.CONTAINER_METHODS
         if not (path[1:] and (is_method or action == effects.ASSIGNS)):
             continue
@@ -84,7 +97,9 @@ def _changed(past: Iterable[tuple[Code, effects.Effect]]) -> dict[Any, list[Step
             path = next(iter(code.definitions[path[0]].arguments), ("",)) + path[1:]
         if path.count(effects.RESULT) == 1:
             at = path.index(effects.RESULT)
-            if type(called := unwrapped(code.value_of(path[:at]))) is CachedFunction:
+            called = unwrapped(code.value_of(path[:at]))
+            blocks = (it.lines for it in code.effects if it.action == effects.TESTS and it.path != (effects.GUARD,))
+            if type(called) is CachedFunction and (counts_conditional or all(lines.start not in it for it in blocks)):
                 found.setdefault(called, []).append(path[at + 1])
     return found
 

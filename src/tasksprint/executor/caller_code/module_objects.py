@@ -15,7 +15,7 @@ from types import CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from tasksprint.executor.caller_code.cache_changes import has_one_result, has_run, is_users_cache
+from tasksprint.executor.caller_code.cache_changes import has_one_result, has_run, is_result_sent, is_users_cache
 from tasksprint.executor.caller_code.fixed_attributes import (
     has_constant_defaults,
     is_defined_at_top,
@@ -352,9 +352,8 @@ class ModuleObjects:
         if type(cached.__wrapped__) is FunctionType and has_constant_defaults(cached.__wrapped__):
             found["__wrapped__"] = cached.__wrapped__
         # The script may have changed the result, as in `get_settings().rate = 2`.
-        is_named = has_one_result(cached) and cached.__name__ in self.script.mentioned
-        if is_named and layout.is_open(type(result := cached())):
-            found[layout.CONTENTS] = result
+        if is_result_sent(cached, self.script):
+            found[layout.CONTENTS] = cached()
         return found
 
     def describe(self, number: int) -> Described:

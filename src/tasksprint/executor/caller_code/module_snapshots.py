@@ -48,7 +48,7 @@ class ModuleSnapshots:
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
         # The proxies on which those call a method that can raise, and the attributes that they assign in user modules.
         self._initialized: set[Place | None] = set()
-        self.lost_changes = cache_changes.LostChanges()
+        self._lost_changes = cache_changes.LostChanges()
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -71,7 +71,7 @@ class ModuleSnapshots:
     def note_initializer(self, initializer: object) -> None:
         codes = script_code.functions_run_by(initializer)
         self._of_initializer = set(map(route_to, codes))
-        self.lost_changes.note_initializer(codes)
+        self._lost_changes.note_initializer(codes)
         (uses := ModuleUses()).add_changes_by(codes)
         self._initialized.update(each for each in uses.assigned if may_be_user_module(each.module))
         calls = (code.objects_on(each.path)[-2:] for code in codes for each in code.effects if each.is_for_effect)
@@ -109,6 +109,9 @@ class ModuleSnapshots:
             self._linked[name] = list(found.values())
             self._refresh(self._linked[name], is_deep=True)
         return found
+
+    def check_caches(self, values: Iterable[Any]) -> None:
+        self._lost_changes.report(values, self.script, self._objects.numbers)
 
     # --- For the context ---
 
@@ -148,7 +151,7 @@ class ModuleSnapshots:
         texts = {it for each in records.values() for it in each.fields.values() if type(it) is str}
         opaque = [(it, nodes[it].value) for it, each in records.items() if each.kind == graph.OPAQUE]
         named = {it: nodes[it].value for it in records if it in nodes and issubclass(type(nodes[it].value), NAMED)}
-        self.lost_changes.report(named.values(), script)
+        self.check_caches(named.values())
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         maps = [(it, each) for it, each in opaque if updated_file(each) and (id(each), None) in script.assigned_fields]
         hints = Hints(

@@ -346,7 +346,7 @@ class ScriptGlobals:
             found = Global(found.digest, found.version, by_name, found.inspected, found.steady, parts={id(value): 0})
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
         found.pickled = travelling(found.pickled, self._owner)
-        self._snapshots.lost_changes.report([value], self._snapshots.script)
+        self._snapshots.check_caches([value])
         return found
 
     def _by_name(self, name: str, value: Any) -> Pickled | None:

@@ -38,15 +38,24 @@ def entries(cached: Any) -> list[tuple[Any, Any]]:
 
 
 def digests(cached: Any, steps: Sequence[Step]) -> set[bytes]:
-    """Return a digest of each entry, or of these fields of its result. It is `b""` for a large or unpicklable one."""
-    parts = ((key, [layout.fields_of(each).get(it, each) for it in steps] or each) for key, each in entries(cached))
-    return {trial_copies.digest(each, limit_bytes=MIB) for each in parts}
+    """Return the digests of some fields of the first results. Without steps, only results that are atoms count."""
+    found = set()
+    for key, result in entries(cached)[: layout.ITEMS_MAX]:
+        fields = [layout.fields_of(result).get(step, result) for step in steps]
+        found.add(trial_copies.digest((key, fields or (layout.is_atom(result) and result)), limit_bytes=MIB))
+    return found
 
 
 def clear_stale(value: Any, of_script: Contents) -> None:
-    """Clear those of `caches_in(value)` in which this worker's import has left an entry that the script lacks."""
-    for name, (steps, expected) in of_script.items():
-        if (cached := caches_in(value).get(name)) and not (expected and digests(cached, steps) <= expected):
+    """Clear those of `caches_in(value)` in which this worker's import has left an entry that the script lacks.
+
+    A difference is no proof that the script has cleared a cache, and the import may have changed a mutable result. Such
+    a result is therefore dropped only if the script's cache is empty, or if the script's result replaces it.
+    """
+    for name, cached in (each for each in caches_in(value).items() if each[0] in of_script):
+        steps, expected = of_script[name]
+        is_replaceable = steps or all(layout.is_atom(result) for _, result in entries(cached))
+        if not expected or (is_replaceable and not digests(cached, steps) <= expected):
             cached.cache_clear()
 
 
