@@ -12,6 +12,9 @@ class Rates:
     @classmethod
     @functools.lru_cache(8)
     def of_class(cls, number): return number * SIZE
+    @classmethod
+    @functools.cache
+    def table(cls): return {}
     @staticmethod
     @functools.cache
     def static(number): return number * SIZE
@@ -79,3 +82,22 @@ def test_a_changed_result_that_is_not_sent_causes_one_warning(tmp_path, start, l
 def test_there_is_no_warning_if_the_calls_lack_nothing(tmp_path, lines, call, options, expected):
     done = run(tmp_path, lines, call, options)
     assert (done.stdout, done.stderr) == (f"{expected} {expected}\n", "")
+
+
+def test_the_initializers_results_stay_if_the_script_imports_their_module_only_to_load_a_result(tmp_path):
+    (tmp_path / "lab.py").write_text(LAB)
+    text = """
+        import tasksprint
+        def start():
+            import lab
+            lab.options("a")["size"] = lab.Rates.table()["size"] = 7
+        def make():
+            import lab
+            return lab.Rates()
+        def look(rates):
+            import lab
+            return lab.options("a"), lab.Rates.table()
+        with tasksprint.Executor(1, initializer=start) as ex:
+            print(*ex.submit(look, ex.submit(make).result()).result())
+    """
+    assert script(tmp_path, text).stdout == "{'size': 7} {'size': 7}\n"

@@ -17,6 +17,7 @@ from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.resolved_paths import is_user_scope
 from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.by_value import CachedFunction
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
@@ -48,9 +49,10 @@ def is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -
         return False
     if not (is_assigned or hasattr(kind, "__get__")):
         return not _is_set_by_user(holder, name, script_code)
-    if id(value) in script_code.uses.written_into and (kind is FunctionType or kind in layout.DESCRIPTORS):
-        return False
     functions = layout.functions_in(value).values() or [value]
+    is_changed = id(value) in script_code.uses.written_into and (kind is FunctionType or kind in layout.DESCRIPTORS)
+    if is_changed and CachedFunction not in map(type, functions):  # The copy of a cache would be empty.
+        return False
     return all(_is_as_defined(each, holder, name, is_assigned=is_assigned) for each in functions)
 
 

@@ -395,7 +395,9 @@ class ModuleState:
     def _fill(self, number: int, old: Record | None) -> None:
         """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
         record, value = self._applied[number], self._objects[number]
-        if old is None and number in self._records.hints.caches:
+        may_be_stale = old is None and number in self._records.hints.caches
+        # If this worker had the module before the script, an initializer or a call may have filled the cache.
+        if may_be_stale and (value.__module__ not in self._own_values.in_use or self._records.hints.imports_late):
             cached_functions.clear_stale(value, self._records.hints.caches[number])
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
