@@ -34,8 +34,16 @@ def test_a_worker_does_not_need_numpy_for_it(tmp_path):
     assert script(tmp_path, text).stdout == "[nan]\n"
 
 
-@pytest.mark.parametrize(("lines", "label"), [("", "blank"), ("lab.LABELS[math.nan] = lab.LABELS['b'] = 'new'", "new")])
-def test_a_key_of_a_modules_dict_is_still_found(tmp_path, lines, label):
-    (tmp_path / "lab.py").write_text("import math\nLABELS = {'a': 'letter', math.nan: 'blank'}")
-    call = "with tasksprint.Executor(1) as ex: print(ex.submit(lambda: lab.LABELS.get(math.nan)).result())"
-    assert script(tmp_path, f"import lab, math, tasksprint\n{lines}\n{call}").stdout == f"{label}\n"
+@pytest.mark.parametrize("key", ["math.nan", "(1, math.nan)"])
+def test_a_key_of_a_modules_dict_is_still_found(tmp_path, key):
+    (tmp_path / "lab.py").write_text(f"import math\nLABELS = {{'a': 'letter', {key}: ['blank']}}")
+    text = f"""
+        import lab, math, tasksprint
+        with tasksprint.Executor(1) as ex:
+            for number in range(3):
+                print(*ex.submit(lambda: (lab.LABELS.get({key}), len(lab.LABELS))).result())
+                lab.LABELS[{key}] = number
+            del lab.LABELS[{key}]
+            print(ex.submit(lambda: [*lab.LABELS]).result())
+    """
+    assert script(tmp_path, text).stdout == "['blank'] 2\n0 2\n1 2\n['a']\n"

@@ -408,6 +408,7 @@ class ModuleState:
             self._originals[number] = own
             if number not in self._own.built:  # No import has seen it empty, and it may be a key that needs its hash.
                 self._own.remember(number, own)
+        record, old = graph.with_own_nans(record, own), old and graph.with_own_nans(old, own)
         # `is_original` visits all holders of the object, so it is asked last.
         has_own_keys = old is None and not own.keys() <= record.fields.keys() and self._own.is_original(number)
         if has_own_keys and (keys := self._own_values.own_keys(number, own, self._objects)):

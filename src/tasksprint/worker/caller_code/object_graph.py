@@ -10,6 +10,7 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
+import marshal
 import pickle
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -75,6 +76,13 @@ def is_same_record(one: Record, other: Record) -> bool:
     if one is other or (one.kind, one.content) != (other.kind, other.content):
         return one is other
     return layout.is_same_atom(list(one.fields.items()), list(other.fields.items()))
+
+
+def with_own_nans(record: Record, own: Mapping[Step, Any]) -> Record:
+    """Give a record the worker's version of each key that has a NaN in it, since such a key does not equal its copy."""
+    keys = {marshal.dumps(it, 2): it for it in own.keys() - record.fields.keys() if type(it) is tuple}
+    steps = (keys.pop(marshal.dumps(it, 2), it) if type(it) is tuple else it for it in record.fields)
+    return record._replace(fields=dict(zip(steps, record.fields.values(), strict=True))) if keys else record
 
 
 def is_own_method(kind: type, name: str, value: Any) -> bool:

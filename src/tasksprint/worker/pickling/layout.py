@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from enum import Enum, EnumType
 from functools import cached_property, lru_cache, partial
 from itertools import chain, islice, takewhile
-from operator import eq, is_
+from operator import is_
 from types import (
     BuiltinFunctionType,
     CellType,
@@ -232,9 +232,8 @@ def fields_of(value: Any) -> dict[Step, Any]:
             items = list(chain.from_iterable(_dict_base(kind).items(value)))
         except KeyError:  # An OrderedDict looks its keys up, which fails if the hash of one has changed.
             items = list(chain.from_iterable(dict.items(value)))
-        # NaN cannot be a step, because it would not equal the same key in another process.
-        has_atoms = all(map(is_atom, keys := items[::2])) and all(map(eq, keys, keys))
-        found.update(zip(zip(keys), items[1::2], strict=True) if has_atoms else enumerate(items))
+        has_atoms = all(map(is_atom, items[::2]))
+        found.update(zip(zip(items[::2]), items[1::2], strict=True) if has_atoms else enumerate(items))
     elif issubclass(kind, list | tuple):
         found.update(enumerate(list.copy(value) if issubclass(kind, list) else tuple.__iter__(value)))
     elif kind is partial:
