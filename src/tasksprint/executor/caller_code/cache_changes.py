@@ -1,7 +1,7 @@
 """Finds what the script has done to the caches of `functools`, whose results a worker normally computes itself.
 
-A worker clears a cache that the script has cleared. Only the result of a module's function without arguments is sent,
-so a change to any other result causes a warning.
+A worker clears a cache that the script has cleared. Only the result of a module's function without arguments is sent.
+A change to any other result causes a warning if the script's running code shows it.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code.script_code import ScriptCode
-from tasksprint.worker.caller_code.cached_functions import Contents, caches_in, digests, entries, unwrapped
+from tasksprint.worker.caller_code.cached_functions import Contents, caches_in, digests, entries
 from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.by_value import CachedFunction
-from tasksprint.worker.pickling.layout import Step, has_identity, is_open
+from tasksprint.worker.pickling.layout import Step, has_identity, is_open, unwrapped
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 _Effects = Iterable[tuple[Code, effects.Effect]]
@@ -65,9 +65,11 @@ class LostChanges:
     def report(self, values: Iterable[Any], script: ScriptCode, sent: Container[Any]) -> None:
         """Check the caches among some functions and classes. `sent` has the `id` of each object of a module."""
         caches = {it for each in values for it in caches_in(each).values() if _is_filled(it)} - self._settled
+        if not caches:
+            return
         # Any function that is not running now may be part of a call, and so repeat the change.
-        running = {id(code) for code, (_, is_running) in script.own_codes.items() if is_running} if caches else ()
-        past = [each for each in script.past_effects() if id(each[0].code) in running] if caches else []
+        running = {id(code) for code, (_, is_running) in script.own_codes.items() if is_running}
+        past = [each for each in script.past_effects() if id(each[0].code) in running]
         for each in caches.intersection(_changed(past, counts_conditional=False)) - _cleared(past):
             is_lost = all(has_identity(type(it)) and id(it) not in sent for _, it in entries(each))
             if not (is_lost and script.is_named_by_a_function(each.__name__)):
@@ -92,7 +94,7 @@ def _changed(past: _Effects, *, counts_conditional: bool = True) -> dict[Any, li
         is_method = action == effects.DROPS and path[-1] in effects.CONTAINER_METHODS
         if not (path[1:] and (is_method or action == effects.ASSIGNS)):
             continue
-        # A variable that is assigned something else too may hold a copy by now.
+        # Unlike `Code.without_aliases`, stop at the call, and at a variable that is reassigned and so may hold a copy.
         while effects.RESULT not in path and path[0] in code.definitions and len(code.stores.get(path[:1], ())) == 1:
             path = next(iter(code.definitions[path[0]].arguments), ("",)) + path[1:]
         if path.count(effects.RESULT) == 1:

@@ -22,7 +22,9 @@ _PICKLED_NAN = pickle.BINFLOAT + struct.pack(">d", math.nan)
 
 def references(made: Pickled) -> dict[int, str]:
     """Return the entries by the `id` of their values, unless a pickle has no NaN."""
-    found = {name: global_at(module, "nan") for name, module in MODULES.items() if _PICKLED_NAN in made.data}
+    if _PICKLED_NAN not in made.data:
+        return {}
+    found = {name: global_at(module, "nan") for name, module in MODULES.items()}
     return {id(each): name for name, each in found.items() if type(each) is float}
 
 

@@ -11,18 +11,15 @@ from tasksprint.worker.pickling import layout, trial_copies
 from tasksprint.worker.pickling.by_value import CachedFunction
 from tasksprint.worker.pickling.layout import Step
 
-Contents = dict[str, tuple[list[Step], set[bytes]]]  # For some of `caches_in`, the steps and the result of `digests`.
+# For each cache's name in `caches_in`, the fields of its results that are compared, and their digests in the script.
+Contents = dict[str, tuple[list[Step], set[bytes]]]
 
 
 def caches_in(value: Any) -> dict[str, Any]:
     """Return a cached function under the name "", or a class's cached static methods, class methods and properties."""
     members = layout.own_dict(value).copy() if issubclass(type(value), type) else {}
-    found = {"": value, **{name: unwrapped(it) for name, it in members.items() if layout.functions_in(it)}}
+    found = {"": value, **{name: layout.unwrapped(it) for name, it in members.items() if layout.functions_in(it)}}
     return {name: each for name, each in found.items() if type(each) is CachedFunction}
-
-
-def unwrapped(method: Any) -> Any:
-    return next(iter(layout.functions_in(method).values()), method)
 
 
 def entries(cached: Any) -> list[tuple[Any, Any]]:

@@ -22,7 +22,7 @@ def among(values: Iterable[Any], initializer: Any) -> Callable[[Path], bool]:
     for value in values:
         is_class = issubclass(type(value), type) and not is_library(str(value.__module__))
         members = [it for base in value.__mro__ for it in vars(base).copy().values()] if is_class else [value]
-        unwrapped = (next(iter(layout.functions_in(it).values()), it) for it in members)
+        unwrapped = map(layout.unwrapped, members)
         functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(str(it.__module__)))
     codes = [each.__code__ for each in functions]
     assigned = defaultdict[str, set[Path]](set)  # By the name of the function.

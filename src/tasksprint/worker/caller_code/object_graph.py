@@ -80,6 +80,7 @@ def is_same_record(one: Record, other: Record) -> bool:
 
 def with_own_nans(record: Record, own: Mapping[Step, Any]) -> Record:
     """Give a record the worker's version of each key that has a NaN in it, since such a key does not equal its copy."""
+    # Version 2 of marshal writes no references, so the bytes of a key depend only on its value.
     keys = {marshal.dumps(it, 2): it for it in own.keys() - record.fields.keys() if type(it) is tuple}
     steps = (keys.pop(marshal.dumps(it, 2), it) if type(it) is tuple else it for it in record.fields)
     return record._replace(fields=dict(zip(steps, record.fields.values(), strict=True))) if keys else record

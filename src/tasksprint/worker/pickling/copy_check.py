@@ -199,6 +199,7 @@ def _is_users_attribute(kind: type, name: Any) -> bool:
     return is_users and all(map(is_native, pickling_owners(kind))) and not transient.is_cache(kind, name)
 
 
+@lru_cache(1024)
 def _is_whole_container(kind: type) -> bool:
     """Return whether instances have items that can be set, and a pickle with all of their attributes.
 

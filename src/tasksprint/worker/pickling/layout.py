@@ -253,6 +253,11 @@ def functions_in(descriptor: Any) -> dict[Step, Any]:
     return {name: each for name in names if (each := getattr(descriptor, name, None)) is not None}
 
 
+def unwrapped(method: Any) -> Any:
+    """Return the first of `functions_in`, or else the value itself."""
+    return next(iter(functions_in(method).values()), method)
+
+
 def registered_with(base: type) -> list[type]:
     """Return the virtual subclasses of an abstract class."""
     references = abc._get_dump(base)[0]  # type: ignore[attr-defined]
