@@ -18,7 +18,7 @@ from unittest import mock
 import checks
 import numpy
 
-from tasksprint.executor.caller_code import script_globals
+from tasksprint.executor.caller_code import global_versions
 
 
 def module(name, text):
@@ -231,10 +231,10 @@ def check_a_copy_that_has_lost_state_causes_one_warning(ex):
 
 def check_a_global_that_is_costly_to_check_causes_one_warning(ex):
     clock = types.SimpleNamespace(thread_time=itertools.count().__next__)  # Each check takes a second.
-    with warned("to check whether the global 'COSTLY' has changed"), mock.patch.object(script_globals, "time", clock):
+    with warned("to check whether the global 'COSTLY' has changed"), mock.patch.object(global_versions, "time", clock):
         for _ in range(6):
             assert ex.submit(lambda: len(COSTLY)).result() == 1
-    with warned("to check whether the global 'SEALED' has changed"), mock.patch.object(script_globals, "time", clock):
+    with warned("to check whether the global 'SEALED' has changed"), mock.patch.object(global_versions, "time", clock):
         for _ in range(6):
             assert ex.submit(lambda: len(SEALED)).result() == 1000
 

@@ -1,4 +1,4 @@
-"""Pickles one global of the script. `script_globals` decides when, and what the pickle refers to."""
+"""Pickles one global of the script. `global_versions` decides when, and what the pickle refers to."""
 
 from __future__ import annotations
 
