@@ -34,6 +34,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
 CONTAINER_ITEMS = 2_000  # A longer container is compared and sent as a whole, whatever it holds.
+NESTED_DEPTH, NESTED_ITEMS = 100, 300_000  # The same for a tuple with more levels of tuples, or more items in them.
 SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 STARTED_GENERATOR = "started generator"  # The `signature` of a generator that has yielded an item.
@@ -70,15 +71,40 @@ def once_per_class(function: Callable[[Any], _T]) -> Callable[[Any], _T]:
 
 def is_atom(value: Any) -> bool:
     """Return whether the value is small and immutable, so that a field can hold it directly."""
-    kind = type(value)
-    if kind is tuple:
-        return len(value) <= ITEMS_MAX and all(map(is_atom, value))
-    return kind in blobs.SIMPLE and (kind not in (str, bytes) or len(value) <= ATOM_CHARS)
+    if (kind := type(value)) is not tuple:
+        return kind in blobs.SIMPLE and (kind not in (str, bytes) or len(value) <= ATOM_CHARS)
+    items = [value]
+    for each in items:
+        if type(each) is not tuple:
+            if not is_atom(each):
+                return False
+        # Few items cannot exceed the limits of nesting, so those are checked only once there are more.
+        elif len(each) > ITEMS_MAX or (len(items) < NESTED_DEPTH <= len(items) + len(each) and _is_too_nested(value)):
+            return False
+        else:
+            items += each
+    return True
 
 
 def is_long(value: Any) -> bool:
     """Return whether a container has so many items that it is compared and sent as a whole."""
-    return (items := length(value)) > CONTAINER_ITEMS or (items > ITEMS_MAX and not objects_in(value))
+    if (items := length(value)) > CONTAINER_ITEMS or (items > ITEMS_MAX and not objects_in(value)):
+        return True
+    return type(value) is tuple and tuple in map(type, value) and _is_too_nested(value)
+
+
+def _is_too_nested(value: tuple[Any, ...]) -> bool:
+    """A shared tuple counts each time that it occurs, as it does for `==`. Each `t = (t, t)` doubles the count."""
+    level, total = {id(value): (value, 1)}, 0
+    for _ in range(NESTED_DEPTH):
+        holders, level = level.values(), {}
+        for holder, count in holders:
+            total += count * len(holder)
+            for each in (it for it in holder if type(it) is tuple and len(it) <= ITEMS_MAX):
+                level[id(each)] = each, count + level.get(id(each), ((), 0))[1]
+        if total > NESTED_ITEMS or not level:
+            return total > NESTED_ITEMS
+    return True
 
 
 def length(value: Any) -> int:
