@@ -167,11 +167,22 @@ def test_such_objects_arrive_on_a_machine_that_shares_no_files(tmp_path):
     assert done.stdout == "(3, 'top', 0, True)\n" * 2
 
 
+def test_a_lexer_of_pygments_works_although_only_its_first_instance_completes_its_class(tmp_path):
+    lines = "from pygments import lexers, token\nLEXER = lexers.PythonLexer(ensurenl=False)"
+    assert not is_imported_for(tmp_path, lines, "[(it is token.Name, text) for it, text in LEXER.get_tokens('x = 1')]")
+
+
 FACTORIES = """
 class Unbound: ...
 class Field:  # As in WTForms.
     def __new__(cls, name=None): return super().__new__(cls) if name else Unbound()
     def __init__(self, name): self.name, self.own = name, self
+class Once(type):
+    def __call__(cls):
+        if not hasattr(cls, "made"): cls.made = super().__call__()
+        return cls.made
+class Single(metaclass=Once):
+    def __init__(self): print("constructed", end=" ")
 """
 
 
@@ -179,6 +190,11 @@ class Field:  # As in WTForms.
 def test_an_instance_keeps_its_class_if_new_chooses_that_by_its_arguments(tmp_path, home):
     call = "type(FIELD).__name__, FIELD.name, FIELD.own is FIELD"
     assert not is_imported_for(tmp_path, f"{FACTORIES}FIELD = {home}Field('a')", call, FACTORIES)
+
+
+def test_the_constructor_of_a_librarys_singleton_does_not_run_again(tmp_path):
+    done = script(tmp_path, SCRIPT.format(lines="ONE = shelf.Single()", call="bool(ONE)"), **write(tmp_path, FACTORIES))
+    assert done.stdout == "constructed True\nTrue\n"
 
 
 @pytest.mark.parametrize("lines", ["del lab.ITEMS['a']", "lab.ITEMS['b'] = 2", "lab.ITEMS.clear()", "lab.resize(3)"])
@@ -194,3 +210,38 @@ def test_a_change_to_a_container_arrives_although_its_attributes_are_named_like_
     """
     (tmp_path / "lab.py").write_text(textwrap.dedent(lab))
     assert not is_imported_for(tmp_path, f"import lab\n{lines}", "dict(lab.ITEMS), lab.ITEMS.maxsize")
+
+
+@pytest.mark.parametrize(
+    ("lines", "call"),
+    [
+        ("WANTED = [Token.Name.Function, Token.Own]", "WANTED[0] is Token.Name.Function, WANTED[1] is Token.Own"),
+        ("import lab; lab.WANTED = Token.Name.Function", "lab.WANTED is Token.Name.Function"),
+        ("LEXER = lexers.HtmlDjangoLexer()", "list(LEXER.get_tokens('<b>{{ x }}</b>'))"),
+    ],
+)
+def test_a_token_type_keeps_its_identity_wherever_it_is_stored(tmp_path, lines, call):
+    (tmp_path / "lab.py").write_text("")
+    imports = "from pygments import lexers\nfrom pygments.token import Token\n"
+    assert not is_imported_for(tmp_path, imports + lines, call)
+
+
+def test_padding_in_the_pickle_of_a_compiled_object_is_not_lost_state(tmp_path):
+    pytest.importorskip("ahocorasick")
+    lines = """
+        import ahocorasick
+        WORDS = ahocorasick.Automaton()
+        for word in dir(sys): WORDS.add_word(word, word)
+        WORDS.make_automaton()
+    """
+    assert not is_imported_for(tmp_path, lines, "list(WORDS.iter('a path'))")
+
+
+def test_a_class_is_imported_if_its_own_instance_cannot_be_loaded_before_it(tmp_path):
+    lines = """
+        class Amount:
+            def __init__(self, cents): self.cents = cents
+            def __reduce__(self): return Amount, (self.cents,)
+        Amount.ONE = Amount(100)
+    """
+    assert is_imported_for(tmp_path, lines, "Amount.ONE.cents, type(Amount.ONE) is Amount")

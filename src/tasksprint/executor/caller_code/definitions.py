@@ -12,13 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from operator import getitem, is_
+from operator import getitem
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor.caller_code import hashed_cycles
+from tasksprint.executor.caller_code import hashed_cycles, kept_links
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
@@ -29,12 +29,9 @@ from tasksprint.worker.pickling.layout import (
     SEARCHED_OBJECTS,
     fields_of,
     follow,
-    global_at,
     has_identity,
-    has_own_pickling,
     is_array,
-    library_name,
-    own_dict,
+    once_per_class,
     path_to,
     walk,
 )
@@ -115,15 +112,13 @@ class Subject:
         self.references, self.parts = references, parts
         return self._pickled(_LinkedPickler)
 
-    def shareable_parts(self) -> Parts:
-        """Return the objects in the latest pickle whose identity matters, and set `early_keys`."""
+    def objects(self) -> Parts:
+        """Return the objects in the latest pickle, except for numbers, strings and tuples."""
         value = self.value
         items = [*value, *value.values()] if type(value) is dict else value if type(value) in (list, set) else None
         if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
             return {id(value): (0, value)}
-        memo = {key: entry for key, entry in self.memo.copy().items() if type(entry[1]) not in _VALUES}
-        self.early_keys = hashed_cycles.early_keys(memo)
-        return {key: entry for key, entry in memo.items() if is_shareable(entry[1])}
+        return {key: entry for key, entry in self.memo.copy().items() if type(entry[1]) not in _VALUES}
 
     def bases_of(self, part: Any, parts: Parts) -> list[Any]:
         """Return the arrays of which a part can be sent as a view: its root, and an array that covers all of that."""
@@ -178,11 +173,6 @@ def has_inner(parts: Parts, value: Any) -> bool:
     return any(key != id(value) for key in parts)
 
 
-def is_own_dict(value: Any) -> bool:
-    """Return whether a dict has `self.__dict__ = self`, a link that its pickle would lose."""
-    return issubclass(type(value), dict) and own_dict(value) is value and not has_own_pickling(type(value))
-
-
 def root_of_view(value: Any) -> Any:
     """Return the array whose memory this object is a view of, or None."""
     if not is_array(value) or value.base is None or value.dtype.hasobject:
@@ -195,41 +185,9 @@ def _is_covered(root: Any, view: Any) -> bool:
     return root is not None and view.flags.forc and view.nbytes == root.nbytes
 
 
-def _reduce_table(value: Any, *, is_copied: bool) -> Any:
-    """Reduce a DataFrame or a Series that shares memory with another, so that it still copies that before a write.
-
-    pandas keeps that knowledge in weak references, which a pickle loses. A table that refers to itself acts the same.
-    One that was sent earlier may lack that reference, so its memory `is_copied` instead of being shared.
-    """
-    if global_at("pandas.core.generic", "NDFrame") in type(value).__mro__:
-        with suppress(AttributeError, LookupError, TypeError, ValueError):  # A subclass may have another pickle.
-            make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
-            manager = state["_mgr"]
-            if any(each.refs.has_reference() for each in manager.blocks):
-                steps = manager, by_value.Call(type(manager).add_references, manager, manager)
-                loaded = manager.copy(deep=True) if is_copied else by_value.Call(getitem, steps, 0)
-                return make, arguments, state | {"_mgr": loaded}, *others
-    return NotImplemented
-
-
-def _reduce_weak(value: Any, held: set[int]) -> Any:
-    """Reduce a weak reference or dictionary if it refers to the user's objects, which other globals may hold.
-
-    A proxy may also refer to an object that is `held` by this global. `pickle` would copy that, even if still empty.
-    """
-    kind, items = type(value), None
-    if kind is weakref.ref or kind in weakref.ProxyTypes:
-        referents = [value() if kind is weakref.ref else value.__reduce_ex__.__self__]
-    elif kind in (weakref.WeakKeyDictionary, weakref.WeakValueDictionary):
-        items = list(value.items())
-        referents = [pair[kind is weakref.WeakValueDictionary] for pair in items]
-    else:
-        return NotImplemented
-    make = weakref.proxy if kind in weakref.ProxyTypes else kind
-    are_users = all(has_identity(each) and not library_name(each) for each in map(type, referents))
-    if not (are_users or (make is weakref.proxy and id(referents[0]) in held)):
-        return NotImplemented
-    return (make, tuple(referents)) if items is None else (make, (), None, None, iter(items))
+@once_per_class
+def _is_ordinary(kind: type) -> bool:
+    return pickles.is_ordinary(kind) and not (is_factory(kind) or kept_links.shares_dict(kind))
 
 
 class _DefinitionPickler(pickles.Pickler):
@@ -243,8 +201,7 @@ class _DefinitionPickler(pickles.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         if not self._subject.is_partial:
-            is_ordinary = pickles.is_ordinary(kind := type(value)) and not is_factory(kind)
-            return NotImplemented if is_ordinary else self._overridden(value)
+            return NotImplemented if _is_ordinary(type(value)) else self._overridden(value)
         if (covered := self._subject.covered) and id(value) in covered.parts:
             covered.is_used = True
             return int, ()
@@ -273,7 +230,7 @@ class _DefinitionPickler(pickles.Pickler):
             if not shared_memory.is_of_ctypes(type(value)):
                 reduced = self._lent(value)
         self._met.add(id(value))
-        reduced = _reduce_weak(value, self._met) if reduced is NotImplemented else reduced
+        reduced = kept_links.reduce(value, self._met) if reduced is NotImplemented else reduced
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
     def _reduce(self, value: Any) -> Any:
@@ -343,14 +300,13 @@ class _LinkedPickler(_DefinitionPickler):
                 return internals._make_empty_cell, ()
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
-        if is_own_dict(value):  # Loading the state restores the link. `is_` is a state setter that does nothing.
-            make, arguments, _, *items = value.__reduce_ex__(blobs.PROTOCOL)
-            return make, arguments, by_value.Call(object.__setattr__, value, "__dict__", value), *items, is_
+        if kept_links.is_own_dict(value):
+            return kept_links.reduce_with_dict(value)
         if id(value) in subject.early_keys:
             subject.early_keys.remove(id(value))  # An array of objects may lead back to it unnoticed.
             if (key := hashed_cycles.reduce_key(value, self._late)) is not NotImplemented:
                 return key
-        if (table := _reduce_table(value, is_copied=subject.has_old_lender)) is not NotImplemented:
+        if (table := kept_links.reduce_table(value, is_copied=subject.has_old_lender)) is not NotImplemented:
             return table
         # Stored calls and cached results must not depend on a file that may change or disappear.
         region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None

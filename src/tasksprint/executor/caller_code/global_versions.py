@@ -12,13 +12,23 @@ import pickle
 import sys
 import time
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from enum import Enum
 from functools import cache
 from typing import Any
 
-from tasksprint.executor.caller_code import definitions, lenders, named_nans, script_source, seals
+from tasksprint.executor.caller_code import (
+    definitions,
+    hashed_cycles,
+    kept_links,
+    lenders,
+    named_nans,
+    script_source,
+    seals,
+    stored_hashes,
+)
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.global_warnings import GlobalWarnings
 from tasksprint.executor.caller_code.imported_globals import (
@@ -235,7 +245,10 @@ class GlobalVersions:
     def _link(self, subject: Subject, found: Global, checked: Checked) -> None:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
         value, whole = subject.value, found.pickled
-        parts = subject.shareable_parts()
+        objects = subject.objects()
+        subject.early_keys = hashed_cycles.early_keys(objects)
+        parts = {key: entry for key, entry in objects.items() if definitions.is_shareable(entry[1])}
+        samples = {type(each): each for _, each in objects.values()}
         kinds = {type(part) for _, part in parts.values()}
         wanted = {key: part for key, (_, part) in parts.items()}
         arrays = filter(layout.is_array, wanted.values())
@@ -252,26 +265,20 @@ class GlobalVersions:
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
         found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
-        is_special = subject.is_partial or is_named or found.has_shared_memory or definitions.is_own_dict(value)
+        is_special = subject.is_partial or is_named or found.has_shared_memory or kept_links.is_own_dict(value)
         is_special |= sentinels.reduce(value) is not NotImplemented
         if references or is_special or definitions.has_inner(own, value):
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.names.update(named_nans.used_by(found.pickled) if nans else ())
             found.pickled.assigned |= whole.assigned
+        found.flaws.hashed = [type(it) for it in stored_hashes.among(samples.values()) if id(it) in subject.memo.copy()]
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         found.is_code = is_named and bool(name_in(sys.modules["__main__"], value))
         if not found.is_code:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
-        # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
-        found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
-        # So may a wrapper of the script's function, such as `toolz.curry` or a Celery task, if its pickle lacks that.
-        is_wrapper = not is_named and (
-            str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
-            or subject.name in self._snapshots.script.defined
-        )
-        found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
+        found.is_doubtful |= self._may_fail_to_load(subject, whole, samples)
         self._check_copy(subject, own, found)
         again = self._subject(subject.name, value)
         if not found.inspected and any(map(trial_copies.has_lazy_dict, kinds)):
@@ -281,6 +288,17 @@ class GlobalVersions:
                 self._link(again, found, checked)
                 return
         self._check_stability(again, own, found, len(whole.data))
+
+    def _may_fail_to_load(self, subject: Subject, whole: Pickled, kinds: Iterable[type]) -> bool:
+        """`kinds` has the types of the objects in a global's pickle."""
+        # It has a class that was made at run time, as ctypes makes one for each shared library.
+        if by_value.tracked_class.__name__.encode() in whole.data:
+            return True
+        if issubclass(type(value := subject.value), by_value.NAMED):  # A class's own instance may need its methods.
+            return any(it is value and not issubclass(it, Enum) and layout.has_own_pickling(it) for it in kinds)
+        # It wraps the script's function, as `toolz.curry` or a Celery task does, but its pickle lacks that.
+        is_wrapper = str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
+        return (is_wrapper or subject.name in self._snapshots.script.defined) and b"_make_function" not in whole.data
 
     def _check_stability(self, subject: Subject, parts: Parts, found: Global, size: int) -> None:
         """Give a global a steady digest if each pickling changes its pickle."""
@@ -313,7 +331,7 @@ class GlobalVersions:
             if keys != {id(value_of(name))} and lender not in self._new_parts and not lender.steady:
                 again = self._subject(name, value_of(name))
                 is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
-                now = again.shareable_parts() if is_same else {}
+                now = again.objects() if is_same else {}
                 keys = {key for key in keys if key in now and now[key][0] == lender.parts[key]}
             for key in keys - references.keys():
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])

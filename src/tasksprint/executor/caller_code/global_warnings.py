@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Container
 
 from tasksprint.basics.user_warnings import warn_user
+from tasksprint.executor.caller_code import stored_hashes
 from tasksprint.executor.caller_code.lenders import HELD
+from tasksprint.executor.caller_code.sent_globals import Checked
 
 # A global causes a warning once checks that each took SLOW_CHECK_S or more have spent WASTED_S and found no change.
 SLOW_CHECK_S, WASTED_S = 0.005, 2.0
@@ -34,6 +37,17 @@ class GlobalWarnings:
             f"{name}{path} is not the same in the workers as in the script, because its pickle leaves it out: create "
             f"the global {name!r} in an initializer, or in a module that the calls import",
         )
+
+    def of_hashes(self, needed: Checked, replaced: Container[str]) -> None:
+        for name, kind in ((name, it) for name, each in needed.items() for it in each.flaws.hashed):
+            topic = f"hash of {kind.__qualname__}"
+            if topic not in self.topics and name not in replaced and stored_hashes.is_created(kind, needed):
+                self.once(
+                    topic,
+                    f"a {kind.__name__} in the global {name.partition('.')[0]!r} has stored the hash of a text, which "
+                    "is different in the workers, so a set or dict does not match it with an equal one that a call "
+                    "creates: compute the hash in __hash__ each time, or run the script with PYTHONHASHSEED=0",
+                )
 
     def once(self, topic: str, text: str) -> None:
         if topic not in self.topics:

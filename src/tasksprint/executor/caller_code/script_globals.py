@@ -108,6 +108,7 @@ class ScriptGlobals:
             return self._tables[key]
         if not everything:
             return _EMPTY
+        self._warnings.of_hashes(needed, self._versions.replaced_by_initializer)
         everything = dict(sorted(everything.items(), key=lambda item: self._places.get(item[0], len(self._places))))
         made = plain({
             name: script.Definition(found.version, _blob(found), name in optional or HELD in name, found.is_partial)

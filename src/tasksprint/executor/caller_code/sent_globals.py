@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import weakref
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tasksprint.executor.caller_code import seals
@@ -17,6 +18,7 @@ class _Flaws:
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     includes: frozenset[str] = frozenset()  # For such a class, the result of `imported_globals.included_in`.
     loss: str | None = None  # The path to some state that its pickle leaves out.
+    hashed: Sequence[type] = ()  # The classes whose instances in it have stored the script's hash of a text.
     state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
 
 

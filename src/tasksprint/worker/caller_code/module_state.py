@@ -37,6 +37,7 @@ from tasksprint.worker.caller_code.unasked_imports import import_unasked
 from tasksprint.worker.caller_code.unsent_receivers import MissingReceivers
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout, transient
 from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.worker.pickling.state_reducers import dicts_assigned
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
@@ -627,19 +628,11 @@ def _new_instance(kind: Any, record: Record) -> Any:
     for step, item in record.fields.items() if type(kind.__hash__) is FunctionType else ():
         if type(step) is str and type(item) is not list:
             layout.set_field(made, step, item)
-    if issubclass(kind, dict) and _is_own_dict(kind):
-        fields = record.fields  # The constructor may not have run that line.
+    if issubclass(kind, dict) and any(it.arguments == (it.path[:1],) for it in dicts_assigned(kind)):
+        fields = record.fields  # The constructor may not have run its `self.__dict__ = self`.
         if {(it,) for it in fields if type(it) is str} == {it for it in fields if type(it) is not str}:
             object.__setattr__(made, "__dict__", made)
     return made
-
-
-@layout.once_per_class
-def _is_own_dict(kind: type) -> bool:
-    """Return whether a constructor has the line `self.__dict__ = self`."""
-    codes = (it.__code__ for base in kind.__mro__ if type(it := vars(base).get("__init__")) is FunctionType)
-    stores = (each for code in codes for each in effects.of(code) if each.path[1:] == ("__dict__",))
-    return any(each.arguments == (each.path[:1],) for each in stores)
 
 
 def _code_in(module: Any, signature: str) -> CodeType:

@@ -7,14 +7,19 @@ The pickle of a built-in type calls the constructor with arguments that a subcla
 from __future__ import annotations
 
 import copyreg
+import gc
 import sys
-from collections import defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from contextlib import suppress
-from types import FunctionType
+from operator import attrgetter, methodcaller
+from types import FunctionType, MappingProxyType
 from typing import Any
 
 from tasksprint.worker.pickling import by_value, effects, layout
 
+DICTS = dict, OrderedDict, defaultdict, Counter
+_VIEWS: dict[type, Any] = {MappingProxyType: MappingProxyType}  # For each type, the function that makes such a view.
+_VIEWS |= {type(make(kind())): make for kind in DICTS for make in map(methodcaller, ["keys", "values", "items"])}
 _ADDRESS_MIN = 1 << 16  # A smaller pointer is null, or a constant such as a handle's number.
 _POINTERS = {f"ctypes.c_{name}_p": "ctypes" for name in ("void", "char", "wchar")}
 _POINTERS["_cffi_backend._CDataBase"] = "cffi"
@@ -30,6 +35,10 @@ def reduce_state(value: Any) -> Any:
         raise TypeError("it points to the memory of compiled code")
     if issubclass(kind, defaultdict):
         return _reduce_dict(value)
+    if (root := _root_of_tree(kind)) and all(type(each) is str and each.isidentifier() for each in value):
+        module, route = sys.modules[kind.__module__], [root, *value]
+        if layout.follow(module, route) is value:
+            return attrgetter(".".join(route)), (module,)
     if is_factory(kind):
         return object.__new__, (kind,), value.__getstate__()
     is_set = issubclass(kind, set) and type(kind.__init__) is FunctionType and kind not in copyreg.dispatch_table
@@ -42,6 +51,27 @@ def reduce_state(value: Any) -> Any:
         if base.__eq__(kind.__new__(kind, *value.__getnewargs__()), value):
             return NotImplemented
     return vars(copyreg)["_reconstructor"], (kind, base, contents), value.__getstate__()
+
+
+def dict_behind(value: Any) -> Any:
+    """Return the dict that a view or a `MappingProxyType` shows, or None."""
+    return whole if type(value) in _VIEWS and type(whole := gc.get_referents(value)[0]) in DICTS else None
+
+
+def reduce_view(value: Any) -> Any:
+    """Reduce a view so that it follows its dict. cloudpickle gives it a dict of its own."""
+    return _VIEWS[type(value)], (dict_behind(value),)
+
+
+@layout.once_per_class
+def _root_of_tree(kind: type) -> str:
+    """If a library's tuples are constants like `Token.Name` of Pygments and sqlparse, return the name of the empty one.
+
+    Code compares them with `is`. Their `__getattr__` creates them on demand, so a worker has them all.
+    """
+    is_tree = issubclass(kind, tuple) and hasattr(kind, "__getattr__") and layout.library_name(kind)
+    found = layout.own_dict(sys.modules.get(kind.__module__)).copy().items() if is_tree else ()
+    return next((name for name, each in found if type(each) is kind and not each), "")
 
 
 @layout.once_per_class
@@ -134,3 +164,17 @@ def records_instances(kind: type) -> bool:
                 if path == ("next",) or (path[0] not in own and (is_method or action == effects.ASSIGNS)):
                     return True
     return False
+
+
+@layout.once_per_class
+def dicts_assigned(kind: type) -> list[effects.Effect]:
+    """Return the constructors' assignments to `__dict__` of something that is neither new nor an argument."""
+    methods = (layout.unwrapped(vars(base).get(name)) for base in kind.__mro__ for name in ("__init__", "__new__"))
+    codes = (it.__code__ for it in methods if type(it) is FunctionType and "__dict__" in it.__code__.co_names)
+    return [
+        each
+        for code in codes
+        for each in effects.of(code)
+        if each.action == effects.ASSIGNS and each.path[1:] == ("__dict__",) and each.arguments
+        if each.arguments[0][0] not in ("", *code.co_varnames[1:]) and each.arguments[0][-1] != effects.RESULT
+    ]

@@ -16,7 +16,7 @@ from types import FunctionType
 from typing import Any
 
 from tasksprint.worker.pickling import blobs, by_value, layout, sentinels, shared_memory, unpickling
-from tasksprint.worker.pickling.state_reducers import records_instances, reduce_state
+from tasksprint.worker.pickling.state_reducers import dict_behind, records_instances, reduce_state, reduce_view
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -71,6 +71,8 @@ class _ContentsPickler(Pickler):
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
+        if (whole := dict_behind(value)) is not None and self._number_of(whole) is not None:
+            return reduce_view(value)
         if has_lazy_dict(type(value)):
             layout.own_dict(value)  # Otherwise, a later look at the object would change the digest.
         return super().reducer_override(value)
@@ -173,9 +175,10 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
 
     doubtful = (it for it in parts if _may_lose(type(it)) and id(it) not in covered and not shared_memory.is_mapped(it))
     for data, part in ((dump(it), it) for it in islice(doubtful, CHECKED_OBJECTS)):
-        from tasksprint.worker.pickling.copy_check import lost_state
+        from tasksprint.worker.pickling.copy_check import compare, lost_state
 
-        lost = lost_state(part, copy := load(data)) if data else []
+        is_skipped = _is_raw_memory if _pickles_itself(type(part)) else None
+        lost = compare(part, copy := load(data), is_skipped=is_skipped).lost if data else []
         if lost and (again := dump(part)) not in (b"", data):  # Another thread may be changing it.
             later, same = (set(lost_state(load(each), copy)) for each in (again, data))
             changed = tuple(later - same)  # What differs in each load, such as a new random generator, is lost.
@@ -183,6 +186,15 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         if lost:
             return layout.path_to(root, part) + lost[0]
     return None
+
+
+def _pickles_itself(kind: type) -> bool:
+    return not kind.__dictoffset__ and layout.is_native(kind) and layout.pickling_owners(kind) == [kind]
+
+
+def _is_raw_memory(value: Any) -> bool:
+    """Compiled code may pickle its structures with their padding, which is arbitrary, as pyahocorasick does."""
+    return type(value) is bytes and b"\0" in value
 
 
 @layout.once_per_class
