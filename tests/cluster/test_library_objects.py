@@ -235,13 +235,3 @@ def test_padding_in_the_pickle_of_a_compiled_object_is_not_lost_state(tmp_path):
         WORDS.make_automaton()
     """
     assert not is_imported_for(tmp_path, lines, "list(WORDS.iter('a path'))")
-
-
-def test_a_class_is_imported_if_its_own_instance_cannot_be_loaded_before_it(tmp_path):
-    lines = """
-        class Amount:
-            def __init__(self, cents): self.cents = cents
-            def __reduce__(self): return Amount, (self.cents,)
-        Amount.ONE = Amount(100)
-    """
-    assert is_imported_for(tmp_path, lines, "Amount.ONE.cents, type(Amount.ONE) is Amount")

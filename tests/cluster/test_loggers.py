@@ -73,32 +73,3 @@ def test_a_logger_that_the_script_has_disabled_stays_silent(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("WARNING:new:hi\n", "")
-
-
-def test_a_filter_applies_although_no_handler_is_configured(tmp_path):
-    text = """
-        import logging, tasksprint
-        log = logging.getLogger("lab")
-        log.addFilter(lambda record: record.msg != "secret")
-        def say(): log.error("secret"); log.info("detail"); log.error("public")
-        with tasksprint.Executor(1) as ex: ex.submit(say).result()
-    """
-    assert script(tmp_path, text).stderr == "public\n"
-
-
-def test_a_logger_keeps_the_scripts_class_and_its_constructor_runs_once(tmp_path):
-    text = """
-        import logging, tasksprint
-        class Tagged(logging.Logger):
-            def __init__(self, name):
-                super().__init__(name, "INFO")
-                self.tag, self.file = "tag", logging.FileHandler("log.txt", "w")
-                self.addHandler(self.file)
-            def info(self, text): super().info(f"{self.tag} {text}")
-        logging.setLoggerClass(Tagged)
-        log = logging.getLogger("lab")
-        logging.setLoggerClass(logging.Logger)
-        log.info("script")
-        with tasksprint.Executor(1) as ex: ex.submit(lambda: log.info("call")).result()
-    """
-    assert (script(tmp_path, text).stderr, (tmp_path / "log.txt").read_text()) == ("", "tag script\ntag call\n")

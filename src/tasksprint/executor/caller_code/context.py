@@ -221,8 +221,7 @@ def _loggers() -> dict[str, Any]:
     """Return the fields of `Setup` that describe the loggers which the script has configured."""
     named, found = settings.named_loggers(), {}
     for each in (logging.root, *named):
-        has_handlers: bool | None = any(not isinstance(it, logging.NullHandler) for it in each.handlers)
-        has_handlers = None if each.filters and not each.hasHandlers() else has_handlers
+        has_handlers = any(not isinstance(it, logging.NullHandler) for it in each.handlers)
         state = each.level + DISABLED * bool(each.disabled), each.propagate, has_handlers
         if state != (logging.NOTSET if each.parent else logging.WARNING, True, False):
             found[each.name] = state

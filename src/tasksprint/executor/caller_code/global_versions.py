@@ -12,10 +12,9 @@ import pickle
 import sys
 import time
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from enum import Enum
 from functools import cache
 from typing import Any
 
@@ -248,7 +247,6 @@ class GlobalVersions:
         objects = subject.objects()
         subject.early_keys = hashed_cycles.early_keys(objects)
         parts = {key: entry for key, entry in objects.items() if definitions.is_shareable(entry[1])}
-        samples = {type(each): each for _, each in objects.values()}
         kinds = {type(part) for _, part in parts.values()}
         wanted = {key: part for key, (_, part) in parts.items()}
         arrays = filter(layout.is_array, wanted.values())
@@ -272,13 +270,14 @@ class GlobalVersions:
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.names.update(named_nans.used_by(found.pickled) if nans else ())
             found.pickled.assigned |= whole.assigned
-        found.flaws.hashed = [type(it) for it in stored_hashes.among(samples.values()) if id(it) in subject.memo.copy()]
+        samples = {type(each): each for _, each in objects.values()}.values()
+        found.flaws.hashed = [type(it) for it in stored_hashes.among(samples) if id(it) in subject.memo.copy()]
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         found.is_code = is_named and bool(name_in(sys.modules["__main__"], value))
         if not found.is_code:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
-        found.is_doubtful |= self._may_fail_to_load(subject, whole, samples)
+        found.is_doubtful |= self._may_fail_to_load(subject, whole)
         self._check_copy(subject, own, found)
         again = self._subject(subject.name, value)
         if not found.inspected and any(map(trial_copies.has_lazy_dict, kinds)):
@@ -289,13 +288,12 @@ class GlobalVersions:
                 return
         self._check_stability(again, own, found, len(whole.data))
 
-    def _may_fail_to_load(self, subject: Subject, whole: Pickled, kinds: Iterable[type]) -> bool:
-        """`kinds` has the types of the objects in a global's pickle."""
+    def _may_fail_to_load(self, subject: Subject, whole: Pickled) -> bool:
         # It has a class that was made at run time, as ctypes makes one for each shared library.
         if by_value.tracked_class.__name__.encode() in whole.data:
             return True
-        if issubclass(type(value := subject.value), by_value.NAMED):  # A class's own instance may need its methods.
-            return any(it is value and not issubclass(it, Enum) and layout.has_own_pickling(it) for it in kinds)
+        if issubclass(type(value := subject.value), by_value.NAMED):
+            return False
         # It wraps the script's function, as `toolz.curry` or a Celery task does, but its pickle lacks that.
         is_wrapper = str(layout.own_dict(value).get("__module__")) in SCRIPT_NAMES
         return (is_wrapper or subject.name in self._snapshots.script.defined) and b"_make_function" not in whole.data

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copyreg
-import logging
 import weakref
 from collections.abc import KeysView
 from contextlib import suppress
@@ -24,8 +23,6 @@ def reduce(value: Any, held: set[int]) -> Any:
         return reduce_view(value)
     if _is_prepared_by_first_call(kind):
         return getitem, ((by_value.Call(kind), by_value.Call(object.__new__, kind)), 1), value.__getstate__()
-    if issubclass(kind, logging.Logger) and by_value.is_of_script(kind):
-        return _reduce_logger(value)
     return reduce_with_dict(value) if shares_dict(kind) else _reduce_weak(value, held)
 
 
@@ -38,18 +35,6 @@ def _is_small_data(whole: Any) -> bool:
         elif not layout.is_atom(each):
             return False
     return True
-
-
-def _reduce_logger(value: Any) -> Any:
-    """Reduce a logger of the script's own class to the worker's logger, which gets that class and its attributes.
-
-    The constructor does not run again, because it may empty a log file.
-    """
-    if layout.pickling_owners(kind := type(value)) != [logging.Logger] or not layout.has_only_attributes(kind):
-        return NotImplemented
-    usual = {*vars(logging.Logger("")), "manager"}
-    added = {name: each for name, each in vars(value).items() if name not in usual}
-    return *value.__reduce__(), (added, {"__class__": kind})
 
 
 @layout.once_per_class

@@ -22,7 +22,6 @@ from typing import Any, TypeVar
 
 from tasksprint.basics.standard_streams import reserve_descriptors
 from tasksprint.worker import local_caller
-from tasksprint.worker.caller_code.loggers import LAST_RESORT
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
 from tasksprint.worker.pickling.layout import own_dict
@@ -79,8 +78,7 @@ class LocalNodes:
             if not (kept := rest.filter(record)):
                 return
             record = kept if isinstance(kept, logging.LogRecord) else record
-        handlers = filter(None, [logging.lastResort]) if logger == LAST_RESORT else logging.getLogger(logger).handlers
-        for handler in _without(applied, handlers):
+        for handler in _without(applied, logging.getLogger(logger).handlers):
             if record.levelno >= handler.level:
                 with self._reporting_failure():
                     handler.handle(record)

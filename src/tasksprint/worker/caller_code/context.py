@@ -35,9 +35,8 @@ class Setup(NamedTuple):
     process_settings: Sequence[ProcessSetting]
     # The remaining fields are used only on a cluster that the script has started, and `folder` only on a local one.
     folder: str = ""
-    # Logger name → (level, propagates, has handlers). See `loggers.DISABLED` for the level. The last item is None if
-    # the logger has filters, but neither it nor its ancestors have a handler.
-    loggers: Mapping[str, tuple[int, bool, bool | None]] = {}
+    # Logger name → (level, propagates, has handlers). See `loggers.DISABLED` for the level.
+    loggers: Mapping[str, tuple[int, bool, bool]] = {}
     logging_disabled: int = 0
     custom_loggers: Sequence[str] = ()  # The loggers that have a class of their own.
 

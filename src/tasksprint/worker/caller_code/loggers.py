@@ -11,7 +11,6 @@ from tasksprint.worker.settings import named_loggers
 
 # This is added to the level of a disabled logger. A worker of release 0.4 then drops its records too.
 DISABLED = 1 << 30
-LAST_RESORT = ""  # A record that is forwarded to the logger of this name is meant for `logging.lastResort`.
 
 
 class ScriptLoggers:
@@ -26,7 +25,7 @@ class ScriptLoggers:
 
     def apply(
         self,
-        states: Mapping[str, tuple[int, bool, bool | None]],
+        states: Mapping[str, tuple[int, bool, bool]],
         custom: Collection[str],
         disabled_level: int,
         make_handler: Callable[[Any], Any] | None,
@@ -59,10 +58,6 @@ class ScriptLoggers:
         # A handler on the root logger would make an initializer's `basicConfig` do nothing.
         if make_handler is None and logging.lastResort and any(has_handlers for *_, has_handlers in states.values()):
             logging.lastResort.setLevel(logging.NOTSET)
-        filtered = {name for name, (*_, has_handlers) in states.items() if has_handlers is None}
-        if make_handler and logging.lastResort and filtered:  # The script applies its filters, and prints the record.
-            forward = make_handler(logging.Logger(LAST_RESORT)).emit
-            logging.lastResort.addFilter(lambda record: record.name not in filtered or bool(forward(record)))
         for name in states.keys() - set(custom):
             configured(name)
         if waiting:  # Only its own module can create a logger that has a class of its own.
