@@ -235,3 +235,8 @@ def test_padding_in_the_pickle_of_a_compiled_object_is_not_lost_state(tmp_path):
         WORDS.make_automaton()
     """
     assert not is_imported_for(tmp_path, lines, "list(WORDS.iter('a path'))")
+
+
+def test_an_instance_with_a_view_of_its_own_attributes_is_imported(tmp_path):
+    lines = "import types\nONE = types.SimpleNamespace(rate=1)\nONE.view = types.MappingProxyType(vars(ONE))"
+    assert is_imported_for(tmp_path, lines, "setattr(ONE, 'rate', 2), ONE.view['rate']")

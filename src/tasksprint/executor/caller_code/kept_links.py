@@ -20,7 +20,8 @@ def reduce(value: Any, held: set[int]) -> Any:
     """Return a reduction, or NotImplemented. For `held`, see `_reduce_weak`."""
     kind = type(value)
     if (whole := dict_behind(value)) is not None and (not issubclass(kind, KeysView) or _is_small_data(whole)):
-        return reduce_view(value)
+        # A dict that holds its own view is usually an instance's, and the copy of that instance gets another one.
+        return NotImplemented if id(value) in map(id, whole.values()) else reduce_view(value)
     if _is_prepared_by_first_call(kind):
         return getitem, ((by_value.Call(kind), by_value.Call(object.__new__, kind)), 1), value.__getstate__()
     return reduce_with_dict(value) if shares_dict(kind) else _reduce_weak(value, held)

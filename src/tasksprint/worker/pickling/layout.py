@@ -34,7 +34,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
 CONTAINER_ITEMS = 2_000  # A longer container is compared and sent as a whole, whatever it holds.
-NESTED_DEPTH, NESTED_ITEMS = 100, 300_000  # The same for a tuple with more levels of tuples, or more items in them.
+NESTED_DEPTH, NESTED_ITEMS = 100, 300_000  # A tuple with more levels of tuples, or more items in them, is not an atom.
 SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 STARTED_GENERATOR = "started generator"  # The `signature` of a generator that has yielded an item.
@@ -90,7 +90,17 @@ def is_long(value: Any) -> bool:
     """Return whether a container has so many items that it is compared and sent as a whole."""
     if (items := length(value)) > CONTAINER_ITEMS or (items > ITEMS_MAX and not objects_in(value)):
         return True
-    return type(value) is tuple and tuple in map(type, value) and _is_too_nested(value)
+    return type(value) is tuple and _is_deep_constant(value)
+
+
+def _is_deep_constant(value: tuple[Any, ...]) -> bool:
+    """Return whether a tuple has `NESTED_DEPTH` levels of tuples, and nothing on those levels can change."""
+    level: list[Any] = [value]
+    for _ in range(NESTED_DEPTH):
+        level = [*{id(it): it for it in gc.get_referents(*level) if type(it) not in blobs.SIMPLE}.values()]
+        if {*map(type, level)} != {tuple}:
+            return False
+    return True
 
 
 def _is_too_nested(value: tuple[Any, ...]) -> bool:
