@@ -97,7 +97,7 @@ class Lender:
         """Answer one thread of a worker. A recursive lock therefore has the right owner."""
         with connection, suppress(EOFError, OSError, IndexError):
             while True:
-                number, method, arguments = connection.recv()
+                number, method, arguments = borrowed.receive(connection)
                 lent = self._lent[number]
                 if isinstance(lent, int):
                     reduction.send_handle(connection, lent, 0)
@@ -107,7 +107,7 @@ class Lender:
                 except Exception as error:
                     outcome = error
                 try:
-                    connection.send(outcome)
+                    borrowed.send(connection, outcome)
                 except OSError:
                     if method == "acquire" and outcome is True:  # The worker has died while it waited.
                         lent.release()

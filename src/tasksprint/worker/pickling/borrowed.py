@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 import os
+import pickle
 import threading
 from multiprocessing import reduction
 from multiprocessing.connection import Client
 from typing import Any, NamedTuple
 
+MESSAGE_BYTES = 4_096  # A request or an answer is much shorter.
 _of_thread = threading.local()
+
+
+def send(connection: Any, message: object) -> None:
+    """Send a message without a frame. The two sides take turns, and a Unix socket does not split so short a write."""
+    os.write(connection.fileno(), pickle.dumps(message))
+
+
+def receive(connection: Any) -> Any:
+    """Return the next message. Raise EOFError if the other side has closed the connection."""
+    return pickle.loads(os.read(connection.fileno(), MESSAGE_BYTES))
 
 
 def _connection(path: str) -> Any:
@@ -27,7 +39,7 @@ class Descriptor(NamedTuple):
 
     def detach(self) -> int:
         connection = _connection(self.path)
-        connection.send((self.number, "", ()))
+        send(connection, (self.number, "", ()))
         return reduction.recv_handle(connection)
 
 
@@ -42,8 +54,8 @@ class _Semaphore:
     def _call(self, method: str, *arguments: Any) -> Any:
         connection = _connection(self._path)
         try:
-            connection.send((self._number, method, arguments))
-            outcome = connection.recv()
+            send(connection, (self._number, method, arguments))
+            outcome = receive(connection)
         except BaseException:  # After a signal, the late answer must not be taken for that of the next request.
             vars(_of_thread).pop(f"{os.getpid()} {self._path}").close()
             raise
