@@ -15,7 +15,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from importlib.machinery import SourceFileLoader
 from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
@@ -38,14 +38,22 @@ def read_source(file: str) -> SourceFile | None:
 
 def compiled(source: SourceFile | None, file: str) -> CodeType | None:
     with suppress(SyntaxError, ValueError):
-        return compile(source.text, file, "exec", dont_inherit=True) if source is not None else None
+        return _compiled(source.text, file) if source is not None else None
     return None
+
+
+@lru_cache(1_024)  # Without a bytecode cache, each Executor would compile each module several times.
+def _compiled(text: bytes, file: str) -> CodeType:
+    return compile(text, file, "exec", dont_inherit=True)
 
 
 def code_on_disk(name: str) -> CodeType | None:
     """Return the code that a new import of an imported module would execute."""
     with suppress(Exception):  # A loader need not have code.
-        return sys.modules[name].__loader__.get_code(name)  # type: ignore[union-attr, no-any-return]
+        loader: Any = sys.modules[name].__loader__
+        is_own = type(loader) is SourceFileLoader and loader.name == name
+        is_uncached = is_own and not os.path.exists(cache_from_source(loader.path))
+        return compiled(read_source(loader.path), loader.path) if is_uncached else loader.get_code(name)
     return None
 
 

@@ -9,6 +9,7 @@ import typing
 from collections import ChainMap
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
+from functools import cached_property
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
@@ -39,7 +40,7 @@ from tasksprint.worker.pickling.module_locations import (
 _code_of = attrgetter("__code__")
 
 
-@dataclass(slots=True)
+@dataclass
 class _Imported:
     """A user module that the caller has imported, with the state that reveals a later change to it."""
 
@@ -51,6 +52,11 @@ class _Imported:
     codes: Sequence[CodeType] = ()  # The code objects of `functions`, which IPython's autoreload replaces in place.
     added: Set[FunctionType] = frozenset()
     size: int = 0  # The number of the module's globals when `added` was last found to be complete.
+
+    @cached_property
+    def names(self) -> Set[str]:
+        """The shared cache would hash the code each time, and with it any large table among its constants."""
+        return bytecode.names_in(self.code) if self.code else frozenset()
 
     def is_reloaded(self, name: str) -> bool:
         return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
@@ -100,7 +106,7 @@ class UserModules:
 
     def mentions(self, name: str) -> bool:
         """Return whether the code of one of these modules uses a global or an attribute with this name."""
-        return any(name in bytecode.names_in(each.code) for each in self._imported.values() if each.code)
+        return any(name in each.names for each in self._imported.values())
 
     def subclasses(self, names: Set[str]) -> dict[Name, list[Name]]:
         """Return the subclasses of these modules' classes, if they or the script's `names` have `__subclasses__`."""
