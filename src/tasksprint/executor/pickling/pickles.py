@@ -31,6 +31,7 @@ from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, given, layout, shared_memory
 from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.trial_copies import is_numpy_number
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
 SPOOLED_BYTES = 2 << 10
@@ -142,6 +143,8 @@ class Arrays:
 @layout.once_per_class
 def is_ordinary(kind: type) -> bool:
     """Return whether `pickle` needs no help with the instances of a class. Asking about each one would be slow."""
+    if is_numpy_number(kind):
+        return True
     if name := layout.library_name(kind):
         return name.startswith(("datetime.", "decimal.", "pathlib.")) and not issubclass(kind, BaseException)
     others = (layout.library_name(it) or str(it.__module__).startswith("tasksprint") for it in kind.__mro__[:-1])

@@ -13,7 +13,7 @@ from __future__ import annotations
 import marshal
 import pickle
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -75,6 +75,9 @@ class Record(NamedTuple):
 def is_same_record(one: Record, other: Record) -> bool:
     if one is other or (one.kind, one.content) != (other.kind, other.content):
         return one is other
+    with suppress(ValueError):  # This is much faster, but the name of an attribute may have any type.
+        if marshal.dumps(one.fields, 2) == marshal.dumps(other.fields, 2):
+            return True
     return layout.is_same_atom(list(one.fields.items()), list(other.fields.items()))
 
 

@@ -48,7 +48,12 @@ _empty: weakref.WeakSet[type] = weakref.WeakSet()  # Rebuilt classes whose attri
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """A pickler whose output, when loaded, never modifies a class that the receiver already has."""
 
+    dispatch_table: Any
+
     def __init__(self, stream: Any, buffer_callback: blobs.BufferCollector | None = None) -> None:
+        # cloudpickle's table is a ChainMap, whose lookup for each instance takes longer than pickling a small one.
+        tables = getattr(table := type(self).dispatch_table, "maps", [table])
+        self.dispatch_table = functools.reduce(operator.or_, reversed(tables))
         super().__init__(stream, protocol=blobs.PROTOCOL, buffer_callback=buffer_callback)
 
     def reducer_override(self, value: Any) -> Any:

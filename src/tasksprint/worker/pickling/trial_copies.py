@@ -65,6 +65,8 @@ class _ContentsPickler(Pickler):
         return number
 
     def reducer_override(self, value: Any) -> Any:
+        if is_numpy_number(type(value)):  # A container may have millions.
+            return NotImplemented
         # cloudpickle writes the output streams by name.
         is_named = value is not self._root and (value is sys.stdout or value is sys.stderr)
         if (type(value) is io.TextIOWrapper and not is_named) or layout.library_name(type(value)) == "numpy.memmap":
@@ -76,6 +78,11 @@ class _ContentsPickler(Pickler):
         if has_lazy_dict(type(value)):
             layout.own_dict(value)  # Otherwise, a later look at the object would change the digest.
         return super().reducer_override(value)
+
+
+@layout.once_per_class
+def is_numpy_number(kind: type) -> bool:
+    return kind.__module__ == "numpy" and layout.global_at("numpy", "number") in kind.__mro__
 
 
 @layout.once_per_class
