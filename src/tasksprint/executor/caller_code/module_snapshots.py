@@ -16,7 +16,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code import cache_changes, object_hints, script_code, script_names, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
-from tasksprint.executor.caller_code.module_uses import ModuleUses, globals_loaded
+from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place, place_of
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
@@ -36,7 +36,7 @@ from tasksprint.worker.pickling.shared_memory import digest_of_map, updated_file
 # sent, unless the script's code names them. A worker then warns if its own value is different.
 LEAF_BYTES = 3 * MIB
 EMBEDDED_LEAF_BYTES = MIB  # The same total for a MapReduce job, whose file must hold everything.
-MENTIONED_BYTES = 64 * MIB  # The limit for a leaf that the script only names, or loads through a function.
+MENTIONED_BYTES = 64 * MIB  # The limit for a leaf that the script names but does not assign.
 
 
 class ModuleSnapshots:
@@ -46,7 +46,7 @@ class ModuleSnapshots:
         self._owner, self.script = owner, script_code.ScriptCode(early=frozenset(sys.modules))
         self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._of_initializer: set[layout.Route] = set()  # The initializer, and the functions that it may call.
-        # The proxies on which those call a method that can raise, and the attributes that they change in user modules.
+        # The proxies on which those call a method that can raise, and the attributes that they assign in user modules.
         self._initialized: set[Place | None] = set()
         self._lost_changes = cache_changes.LostChanges()
         self._reset(1)
@@ -71,7 +71,6 @@ class ModuleSnapshots:
     def note_initializer(self, initializer: object) -> None:
         codes = script_code.functions_run_by(initializer)
         self._of_initializer = set(map(route_to, codes))
-        self._initialized.update(globals_loaded(codes, is_any_change=True))
         self._lost_changes.note_initializer(codes)
         (uses := ModuleUses()).add_changes_by(codes)
         self._initialized.update(each for each in uses.assigned if may_be_user_module(each.module))
@@ -289,9 +288,7 @@ class ModuleSnapshots:
         nodes, script = self._objects.nodes, self.script
         while nodes[number].parent in nodes and nodes[nodes[number].parent].kind != graph.ROOT:
             number = nodes[number].parent
-        top = Place(str(nodes[nodes[number].root].step), "", str(nodes[number].step))
-        is_set = not (is_cheap or is_wanted or top in self._initialized) and script.loads(top)
-        is_mentioned = (is_set or nodes[number].step in script.mentioned) and size <= MENTIONED_BYTES and self._owner
+        is_mentioned = nodes[number].step in script.mentioned and size <= MENTIONED_BYTES and self._owner
         if not (is_cheap or is_wanted or is_mentioned or nodes[number].step in script.written):
             return None
         if is_cheap or self._owner is None or blobs.is_small(data, buffers):

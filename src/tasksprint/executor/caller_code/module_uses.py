@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import islice
@@ -106,22 +106,6 @@ class ModuleUses:
                 self.unrepeated.add((top, value.__name__, ""))
             elif type(value) is FunctionType:
                 self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
-
-
-def globals_loaded(functions: Iterable[Code], *, is_any_change: bool = False) -> dict[Place, set[CodeType]]:
-    """Return the functions that assign or fill each global, as a `load(path)` does.
-
-    Without `is_any_change`, a setup on first use and a function's cache are left out, because a worker repeats those.
-    """
-    found = dict[Place, set[CodeType]]()
-    for code in functions:
-        names = {it.path[0] for it in code.effects if it.action in (ASSIGNS, effects.DROPS)} - code.local_variables
-        if not is_any_change and effects.returns_value(code.effects):
-            names &= bytecode.globals_assigned(code.code)
-        if is_any_change or not any(it.action == effects.TESTS and it.path[0] in names for it in code.effects):
-            for name in names:
-                found.setdefault(Place(code.scope["__name__"], "", name), set()).add(code.code)
-    return found
 
 
 def _tests_globals(function: Code) -> bool:

@@ -21,7 +21,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code import changed_results, lazy_fields, library_stores, seeded_imports
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of, imported_code, read_source
-from tasksprint.executor.caller_code.module_uses import ModuleUses, globals_loaded
+from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -167,22 +167,6 @@ class ScriptCode:
                 if is_chosen and not library_stores.intercepted(each, code):
                     found.update(_fields_assigned(code, each))
         return found
-
-    def loads(self, place: Place) -> bool:
-        """Return whether the script loads a global with a function that calls do not run, which could fill it twice."""
-        return place in self._loaders and self._loaders[place].isdisjoint(self._run_by_others)
-
-    @cached_property
-    def _loaders(self) -> dict[Place, set[CodeType]]:
-        return globals_loaded(Code(*each) for each in self.called)
-
-    @cached_property
-    def _run_by_others(self) -> set[CodeType]:
-        modules = (each for each in sys.modules.copy().values() if is_user_scope(own_dict(each)))
-        others = [Code(it.__code__, it.__globals__) for each in modules for it in functions_of(each)]
-        others += (Code(code, scope) for code, (scope, _) in self.own_codes.items() if code.co_name == "<lambda>")
-        found = called_from(each for each in others if each.code not in self.reached)
-        return {each.code for each in islice(found, len(others) + CALLED_FOR_WARNINGS_MAX)}
 
     def changed_among(self, ids: Set[int]) -> dict[int, bool]:
         return changed_results.find(self._called(CALLED_MAX), self.own_codes, ids)
