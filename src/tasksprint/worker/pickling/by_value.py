@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import copyreg
 import dataclasses
 import functools
 import io
@@ -45,6 +46,10 @@ _rebuilt: weakref.WeakSet[type] = weakref.WeakSet()  # Classes that this process
 _empty: weakref.WeakSet[type] = weakref.WeakSet()  # Rebuilt classes whose attributes are not set yet.
 
 
+class _Reducers(dict[type, Any]):
+    __missing__ = copyreg.dispatch_table.__getitem__  # Pickling one object may register a reducer for its parts.
+
+
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """A pickler whose output, when loaded, never modifies a class that the receiver already has."""
 
@@ -53,7 +58,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, stream: Any, buffer_callback: blobs.BufferCollector | None = None) -> None:
         # cloudpickle's table is a ChainMap, whose lookup for each instance takes longer than pickling a small one.
         tables = getattr(table := type(self).dispatch_table, "maps", [table])
-        self.dispatch_table = functools.reduce(operator.or_, reversed(tables))
+        self.dispatch_table = functools.reduce(operator.ior, reversed(tables), _Reducers())
         super().__init__(stream, protocol=blobs.PROTOCOL, buffer_callback=buffer_callback)
 
     def reducer_override(self, value: Any) -> Any:
