@@ -6,7 +6,6 @@ is therefore created with the attributes that cannot lead back to it, which are 
 
 from __future__ import annotations
 
-import copyreg
 import gc
 import sys
 import traceback
@@ -20,6 +19,7 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.worker.pickling import blobs, bytecode, effects, layout
 from tasksprint.worker.pickling.by_value import Call
+from tasksprint.worker.pickling.state_reducers import has_hooks
 
 PARTS_MAX = 1_000  # An attribute that has more parts is assumed to lead back to its object.
 HASH_MIN = 1 << 32  # The hash of a text is practically never smaller.
@@ -28,7 +28,7 @@ HASH_MIN = 1 << 32  # The hash of a text is practically never smaller.
 def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
     """Return the `id` of each hashed instance that a pickler has met before a container in which it is a key."""
     types, found = {type(each) for _, each in memo.values()}, set[int]()
-    kinds = set(filter(_is_hashed, types))
+    kinds = set(filter(is_hashed, types))
     bases: dict[type, Any] = {it: base for it in types for base in (dict, set, frozenset) if issubclass(it, base)}
     for place, container in (each for each in memo.values() if type(each[1]) in bases) if kinds else ():
         for key in (it for it in list(bases[type(container)].__iter__(container)) if type(it) is not str):
@@ -39,7 +39,7 @@ def early_keys(memo: Mapping[int, tuple[int, Any]]) -> set[int]:
 
 def is_mutable_key(value: Any) -> bool:
     """Return whether a hashed instance has mutable parts, so that it is more than a value."""
-    return _is_hashed(type(value)) and any(layout.has_identity(type(it)) for it in layout.fields_of(value).values())
+    return is_hashed(type(value)) and any(layout.has_identity(type(it)) for it in layout.fields_of(value).values())
 
 
 def reduce_key(value: Any, late: set[int]) -> Any:
@@ -69,11 +69,10 @@ def _suffice_for_hash(fields: dict[layout.Step, Any], value: Any) -> bool:
 
 
 @layout.once_per_class
-def _is_hashed(kind: Any) -> bool:
+def is_hashed(kind: Any) -> bool:
     """Return whether a user's class has a hash of its own, and no code runs when an instance is copied or dropped."""
-    if type(kind.__hash__) is not FunctionType or layout.library_name(kind) or kind in copyreg.dispatch_table:
-        return False
-    return kind.__new__ is object.__new__ and not (layout.has_own_pickling(kind) or hasattr(kind, "__del__"))
+    is_plain = type(kind.__hash__) is FunctionType and kind.__new__ is object.__new__
+    return is_plain and not (layout.library_name(kind) or has_hooks(kind))
 
 
 def _may_reach(late: set[int], value: Any) -> bool:

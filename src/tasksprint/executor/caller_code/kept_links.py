@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copyreg
 import weakref
 from collections.abc import KeysView
 from contextlib import suppress
@@ -13,7 +12,7 @@ from typing import Any
 
 from tasksprint.worker.pickling import blobs, by_value, effects, layout
 from tasksprint.worker.pickling.layout import global_at, has_identity, has_own_pickling, library_name, own_dict
-from tasksprint.worker.pickling.state_reducers import DICTS, dict_behind, dicts_assigned, reduce_view
+from tasksprint.worker.pickling.state_reducers import DICTS, dict_behind, dicts_assigned, has_hooks, reduce_view
 
 
 def reduce(value: Any, held: set[int]) -> Any:
@@ -58,8 +57,7 @@ def _is_prepared_by_first_call(kind: type) -> bool:
 
 
 def _is_plain(kind: type) -> bool:
-    has_hook = has_own_pickling(kind) or kind in copyreg.dispatch_table or hasattr(kind, "__del__")
-    return layout.has_only_attributes(kind) and not has_hook
+    return layout.has_only_attributes(kind) and not has_hooks(kind)
 
 
 @layout.once_per_class

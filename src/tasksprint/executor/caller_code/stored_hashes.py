@@ -11,10 +11,9 @@ import sys
 from collections.abc import Container, Iterable
 from enum import Enum
 from itertools import islice, permutations
-from types import FunctionType
 from typing import Any
 
-from tasksprint.executor.caller_code.hashed_cycles import HASH_MIN
+from tasksprint.executor.caller_code.hashed_cycles import HASH_MIN, is_hashed
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.worker.pickling import bytecode, effects, layout
 
@@ -24,7 +23,7 @@ FIELDS_MAX = 5  # A stored hash is compared with that of every tuple of the firs
 def among(values: Iterable[Any]) -> list[Any]:
     if os.environ.get("PYTHONHASHSEED", "").isdigit():  # Local workers inherit it.
         return []
-    return [each for each in values if _has_own_hash(type(each)) and _has_hash_of_text(each)]
+    return [each for each in values if is_hashed(type(each)) and _has_hash_of_text(each)]
 
 
 def is_created(kind: type, sent: Container[str]) -> bool:
@@ -34,12 +33,6 @@ def is_created(kind: type, sent: Container[str]) -> bool:
     functions += functions_of(home) if home and home is not main else ()
     codes = (it for each in functions for it in bytecode.nested(each.__code__) if kind.__name__ in it.co_names)
     return any((it.action, it.path[-1]) == (effects.CALLS, kind.__name__) for each in codes for it in effects.of(each))
-
-
-def _has_own_hash(kind: Any) -> bool:
-    """A class with a pickle of its own may compute the hash again, and a `__new__` may return the copy itself."""
-    is_plain = type(kind.__hash__) is FunctionType and kind.__new__ is object.__new__
-    return is_plain and not (layout.library_name(kind) or layout.has_own_pickling(kind))
 
 
 def _has_hash_of_text(value: Any) -> bool:

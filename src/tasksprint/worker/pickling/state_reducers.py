@@ -74,11 +74,15 @@ def _root_of_tree(kind: type) -> str:
     return next((name for name, each in found if type(each) is kind and not each), "")
 
 
+def has_hooks(kind: type) -> bool:
+    """Return whether code runs when an instance is pickled or dropped."""
+    return layout.has_own_pickling(kind) or kind in copyreg.dispatch_table or hasattr(kind, "__del__")
+
+
 @layout.once_per_class
 def is_factory(kind: Any) -> bool:
     """Return whether `__new__` makes an instance of another class if it gets no arguments, as it does from `pickle`."""
-    has_hook = layout.has_own_pickling(kind) or kind in copyreg.dispatch_table or hasattr(kind, "__del__")
-    if type(kind.__new__) is FunctionType and not (has_hook or any(map(layout.is_native, kind.__mro__[:-1]))):
+    if type(kind.__new__) is FunctionType and not (has_hooks(kind) or any(map(layout.is_native, kind.__mro__[:-1]))):
         with suppress(Exception):
             return not any(map(_may_act_when_created, kind.__mro__)) and type(kind.__new__(kind)) is not kind
     return False
