@@ -3,8 +3,6 @@
 An *incarnation* is one run of a replica's process, identified by a random number (see rejoin.py).
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from tasksprint.basics.members import Members

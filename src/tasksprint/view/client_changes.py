@@ -4,8 +4,6 @@ A client normally receives incremental changes. A client that is new or too far 
 sync) instead, which lists everything that is assigned to it.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from tasksprint.view.state.bitsets import HeldResults

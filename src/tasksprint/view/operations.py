@@ -4,8 +4,6 @@ A log entry is a MessagePack list of operations (`pack_entry`, `unpack_entry`). 
 which the state machine treats as opaque bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

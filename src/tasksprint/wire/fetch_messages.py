@@ -1,7 +1,5 @@
 """Messages with which clients, commands and Executors fetch pieces of results from each other."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """Messages about the set of coordinators, and for joining a cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -5,8 +5,6 @@ message that does not match its type, and names the field. The kinds of connecti
 `client` (client to coordinator), `submit` (command to coordinator) and `fetch` (client or command to client).
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

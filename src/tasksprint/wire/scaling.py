@@ -1,7 +1,5 @@
 """The message with which an autoscaler tells the leader about its allocations."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

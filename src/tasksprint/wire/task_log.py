@@ -3,8 +3,6 @@
 The log makes it possible to rerun a task elsewhere and to compare two jobs, even after they have ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

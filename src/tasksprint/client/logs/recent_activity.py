@@ -4,8 +4,6 @@ Consecutive short tasks of one job on one node are merged into a single span, so
 thousand tasks per second.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Measures how much work a cluster has, for an autoscaler. No decision of the state machine depends on it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import islice

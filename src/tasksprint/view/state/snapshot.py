@@ -11,8 +11,6 @@ are rebuilt, and the lists of changes queued for clients start empty. That is sa
 machine depends on what these structures contained before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from heapq import heapify
 from itertools import islice

@@ -19,8 +19,6 @@ Complications:
 No decision depends on which tasks are packed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Iterator
