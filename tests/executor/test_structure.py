@@ -37,9 +37,10 @@ def is_own(node):
 
 
 def attributes(cls):
-    """Return the attributes that a class sets on its instances, and its fields if it is a dataclass."""
+    """Return the attributes that a class sets on its instances, and its fields if it is a dataclass or a Struct."""
     stored = (node for node in ast.walk(cls) if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store))
-    fields = (node.target.id for node in cls.body if isinstance(node, ast.AnnAssign) and cls.decorator_list)
+    is_record = cls.decorator_list or "Struct" in map(ast.unparse, cls.bases)
+    fields = (node.target.id for node in cls.body if isinstance(node, ast.AnnAssign) and is_record)
     return {node.attr for node in stored if is_own(node)} | set(fields)
 
 

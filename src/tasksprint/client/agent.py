@@ -13,10 +13,11 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Coroutine, Iterable
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.basics import exit_codes
@@ -63,8 +64,7 @@ from tasksprint.wire.results import Piece, Result, result_digest
 _logger = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Struct, frozen=True):
     """The settings of one client."""
 
     cluster: str

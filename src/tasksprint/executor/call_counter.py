@@ -10,8 +10,9 @@ from __future__ import annotations
 import threading
 import weakref
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import TypeVar
+
+from msgspec import Struct
 
 from tasksprint.limits import NAME_CHARS
 from tasksprint.wire.messages import CALL_STAGES_MAX, CallCounts
@@ -20,8 +21,7 @@ OTHERS = "others"
 _T = TypeVar("_T")
 
 
-@dataclass(slots=True)
-class Tally:
+class Tally(Struct):
     """The calls of one function. `submitted` changes under the session's lock, and the others in its thread."""
 
     submitted: int = 0
@@ -30,8 +30,7 @@ class Tally:
     cancelled: int = 0
 
 
-@dataclass(eq=False)
-class Expected:
+class Expected(Struct, eq=False, weakref=True):
     """Calls that are yet to be submitted. They count for as long as this object exists."""
 
     tally: Tally

@@ -5,8 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol, TypeVar
+
+from msgspec import Struct
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.call_counter import Tally
@@ -41,8 +42,7 @@ class CallOwner(Protocol):
     def kept_result(self, call: Call[Any], timeout_s: float | None) -> Any: ...
 
 
-@dataclass(slots=True)
-class CallRequest:
+class CallRequest(Struct):
     """A pickled call with its context and options, ready to be sent to the cluster."""
 
     function: Pickled

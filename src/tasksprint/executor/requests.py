@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 import weakref
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
 from types import FunctionType
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caching import cache_key, legacy_cache_key
@@ -36,8 +37,7 @@ from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import by_value, bytecode
 
 
-@dataclass(slots=True)
-class Function:
+class Function(Struct):
     """A pickled snapshot of a function and the globals that it uses. All calls of a `map` share one."""
 
     name: str
@@ -49,7 +49,7 @@ class Function:
     identity_0_2: str = ""
     # The context (modules, files and settings) that was sent with the latest call of this function.
     context: SentContext | None = None
-    context_modules: set[str] = field(default_factory=set)  # The modules that `context` covers.
+    context_modules: set[str] = set()  # The modules that `context` covers.
 
 
 class Requests:

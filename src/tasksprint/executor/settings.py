@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.submitter.caller_job import GRACE_MIN_S, GRACE_S
@@ -12,8 +13,7 @@ class DefaultSeed(int):
     """A seed that the user has not chosen."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorSettings:
+class ExecutorSettings(Struct, frozen=True):
     name: str = ""
     seed: int = 0
     workers: int = 0  # The number of calls that run at a time. 0 means the cluster's number of slots.
@@ -26,6 +26,6 @@ class ExecutorSettings:
             raise TypeError(f"name={self.name!r} must be a string")
         if not self.grace_s >= GRACE_MIN_S:
             raise ValueError(f"grace_s={self.grace_s} must be at least {GRACE_MIN_S:g} seconds")
-        object.__setattr__(self, "seed", whole_number("seed", self.seed))
+        force_setattr(self, "seed", whole_number("seed", self.seed))
         if not 0 <= self.seed < 1 << 64:
             raise ValueError(f"seed={self.seed} must be between 0 and 2**64 - 1")

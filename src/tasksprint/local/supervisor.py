@@ -11,9 +11,10 @@ import contextlib
 import json
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct, field
 
 from tasksprint.basics import exit_codes
 from tasksprint.local.errors import LocalError
@@ -26,8 +27,7 @@ PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
 KILLED_S = 10.0  # How long to wait for killed processes. They exit immediately unless a disk stalls.
 
 
-@dataclass(slots=True)
-class SupervisedDaemon:
+class SupervisedDaemon(Struct):
     """A daemon, and the state of its latest process."""
 
     name: str

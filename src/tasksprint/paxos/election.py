@@ -11,15 +11,14 @@ candidate durably promises its ballot to itself before it asks the others.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from tasksprint.paxos.messages import ZERO, Ballot
 
 NEVER = -(1 << 60)
 
 
-@dataclass(frozen=True)
-class Timing:
+class Timing(Struct, frozen=True):
     """The heartbeat interval and the election timeout."""
 
     heartbeat_ms: int

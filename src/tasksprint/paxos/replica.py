@@ -13,8 +13,9 @@ Nothing here reads a clock or a source of randomness, so the same calls always g
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint.basics.members import NOBODY, Members, make_entry
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
@@ -53,21 +54,20 @@ Reply = Promise | Accepted | HeartbeatReply | SnapshotReply  # The messages that
 REJOINING, FOLLOWER, ASKING, PREPARING, LEADER = "rejoining", "follower", "asking", "preparing", "leader"
 
 
-@dataclass(slots=True)
-class Output:
+class Output(Struct):
     """What the caller must do after a replica has processed its inputs. `Replica.take` returns it."""
 
-    records: list[AnyRecord] = field(default_factory=list)  # Records to append to the journal, in this order.
+    records: list[AnyRecord] = []  # Records to append to the journal, in this order.
     write: int = 0  # The sequence number of the journal write for `records`, or 0 if there are no records.
     # Messages to send, as (receiver, message, number of the journal write that must be durable first).
-    messages: list[tuple[int, AnyMessage, int]] = field(default_factory=list)
+    messages: list[tuple[int, AnyMessage, int]] = []
     # Newly decided entries as (index, data), in order. Each is returned once.
-    committed: list[tuple[int, bytes]] = field(default_factory=list)
+    committed: list[tuple[int, bytes]] = []
     # A received snapshot as (index, state). Store it before writing `records`, and load it before applying `committed`.
     install: tuple[int, SnapshotChunks] | None = None
     # Confirmed linearizable reads, as (token passed to `Replica.read`, log index). Serve each read once the log is
     # applied up to its index.
-    reads: list[tuple[int, int]] = field(default_factory=list)
+    reads: list[tuple[int, int]] = []
     # True if `is_leader` or `leader` has changed. A former leader has dropped its unconfirmed reads.
     role_changed: bool = False
 

@@ -25,7 +25,8 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from tasksprint.limits import JOURNAL_VERSION
 
@@ -56,8 +57,7 @@ class OtherVersion(BadBytes):
     """The journal has a format version that this release cannot read."""
 
 
-@dataclass(frozen=True, slots=True)
-class SegmentHeader:
+class SegmentHeader(Struct, frozen=True):
     """The first page of a segment file."""
 
     cluster: str
@@ -91,14 +91,13 @@ class SegmentHeader:
         return cls(page[_segment.size : end].decode(), replica, salt, number, begins, group, previous)
 
 
-@dataclass(slots=True)
-class Chain:
+class Chain(Struct):
     """The end of the checksum chain: the number and checksum of the last block."""
 
     salt: bytes
     group: int = 0
     previous: int = 0
-    _start: int = field(init=False)
+    _start: int = 0  # It is computed from the salt.
 
     def __post_init__(self) -> None:
         self._start = zlib.crc32(self.salt)
@@ -155,8 +154,7 @@ class Chain:
         return False
 
 
-@dataclass(frozen=True, slots=True)
-class Block:
+class Block(Struct, frozen=True):
     """The decoded header of a block, and the position of its body in the segment."""
 
     group: int
@@ -181,8 +179,7 @@ class Block:
         return found
 
 
-@dataclass(slots=True)
-class SegmentRead:
+class SegmentRead(Struct):
     """The result of reading one segment."""
 
     records: list[bytes]

@@ -38,9 +38,10 @@ import contextlib
 import os
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import MIB
@@ -53,8 +54,7 @@ ADOPT_RETRY_S = 1  # The interval between attempts to mark a copied directory as
 GROUP_BYTES = 2 * MIB  # Queued writes are combined into one block until their total size exceeds this limit.
 
 
-@dataclass(slots=True)
-class _Write:
+class _Write(Struct):
     """One call of `Journal.append`."""
 
     number: int
@@ -63,8 +63,7 @@ class _Write:
     snapshot: tuple[int, SnapshotChunks] | None = None
 
 
-@dataclass(slots=True, eq=False)
-class _Rotation:
+class _Rotation(Struct, eq=False):
     """One call of `Journal.rotate`."""
 
     index: int
@@ -74,15 +73,13 @@ class _Rotation:
     snapshot: _ThreadJob  # The thread job that writes the snapshot.
 
 
-@dataclass(slots=True)
-class _SnapshotWritten:
+class _SnapshotWritten(Struct):
     """An item in the write queue. It signals that a rotation's snapshot is on disk, so the rotation can finish."""
 
     rotation: _Rotation
 
 
-@dataclass(slots=True)
-class _Block:
+class _Block(Struct):
     """The block that the syncer is writing."""
 
     number: int  # The number of the last write in the block.

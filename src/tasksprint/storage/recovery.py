@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import itertools
 import os
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import snapshots
@@ -37,8 +38,7 @@ STAMP = "original"
 CONDEMNED = "wrong-state"
 
 
-@dataclass(slots=True)
-class Recovered:
+class Recovered(Struct):
     """The contents of a recovered journal, and the position at which writing continues."""
 
     chain: Chain

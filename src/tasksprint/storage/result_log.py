@@ -20,11 +20,11 @@ import struct
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
 import msgspec
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.basics.names import folder_name
@@ -89,8 +89,7 @@ def framed(entry: Entry) -> bytes:
     return _frame.pack(len(data), zlib.crc32(data), *split_result_key(result_id), kind) + data
 
 
-@dataclass(slots=True)
-class LogContents:
+class LogContents(Struct):
     """The contents of a result log."""
 
     results: dict[int, bytes | Large]
@@ -166,8 +165,7 @@ def _joined(entries: list[Entry]) -> Iterator[bytes]:
     yield b"".join(batch)
 
 
-@dataclass(slots=True)
-class _EntryCounts:
+class _EntryCounts(Struct):
     """How many results a log has recorded as stored and as dropped since it was last rewritten."""
 
     stored: int = 0

@@ -22,9 +22,10 @@ import os
 import stat
 from collections import OrderedDict
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
+
+from msgspec import Struct
 
 from tasksprint.limits import LEAF_BYTES, MIB
 from tasksprint.storage import legacy_index, result_log
@@ -140,18 +141,16 @@ def file_in(folder: Path, name: str) -> Path:
 # --- The store ---
 
 
-@dataclass(slots=True, eq=False)
-class _StoredResult:
+class _StoredResult(Struct, eq=False):
     """A result in the store, and the files to which its JSON values were moved (spilled) to free memory."""
 
     result: Result
-    spilled: list[Path] = field(default_factory=list)
+    spilled: list[Path] = []
     spilled_bytes: int = 0
     is_dropped: bool = False
 
 
-@dataclass(slots=True, eq=False)
-class _Spill:
+class _Spill(Struct, eq=False):
     """A JSON value that is being moved from memory to a file (spilled)."""
 
     key: str

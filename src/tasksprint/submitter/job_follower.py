@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.submitter.connection import ClusterConnection
@@ -38,8 +38,7 @@ class Watcher(Protocol):
         """Receive the status report of a stalled job, and the failures to fetch its outputs."""
 
 
-@dataclass(slots=True)
-class Outcome:
+class Outcome(Struct):
     """The outcome of a job. `values` is JSON text, and `files` are the outputs in the scheduler's order."""
 
     job_id: str
@@ -48,16 +47,15 @@ class Outcome:
     values: bytes
     files: list[tuple[str, Path]]
     update: wire.JobUpdate
-    pieces: list[Piece] = field(default_factory=list)  # The size and digest of each file.
+    pieces: list[Piece] = []  # The size and digest of each file.
 
 
-@dataclass(slots=True)
-class _FetchedOutputs:
+class _FetchedOutputs(Struct):
     """The pages of outputs that have been fetched completely."""
 
-    outputs: list[wire.Output] = field(default_factory=list)
-    files: list[tuple[str, Path]] = field(default_factory=list)
-    pieces: list[Piece] = field(default_factory=list)
+    outputs: list[wire.Output] = []
+    files: list[tuple[str, Path]] = []
+    pieces: list[Piece] = []
 
     def add(self, page: list[wire.Output], fetched: Outputs) -> None:
         self.outputs += page

@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, NotHeld, NotReached
@@ -28,8 +29,7 @@ class CannotWrite(ClusterError):
     """An output could not be written to the local disk."""
 
 
-@dataclass(slots=True)
-class FetchFailure:
+class FetchFailure(Struct):
     """A failure to fetch an output. `kind` is one of the kinds of `wire.Gone`, or "unreachable"."""
 
     output: wire.Output
@@ -37,8 +37,7 @@ class FetchFailure:
     reason: str
 
 
-@dataclass(slots=True)
-class PendingFetch:
+class PendingFetch(Struct):
     """A fetch that is in flight."""
 
     attempt: int

@@ -14,7 +14,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from tasksprint.limits import MIB, OFFERED_BYTES, RECONNECT_MAX_MS
 from tasksprint.storage.result_store import is_whole
@@ -29,14 +30,13 @@ EARLY_MAX = 64  # The maximum number of uploads per burst that are offered befor
 _logger = logging.getLogger("tasksprint")
 
 
-@dataclass(slots=True, eq=False)
-class _Client:
+class _Client(Struct, eq=False):
     """A client that waits for uploads from this process."""
 
     address: str
     id: str = ""
     # The attempt number of each upload task that the client waits for.
-    wanted: dict[int, int] = field(default_factory=dict)
+    wanted: dict[int, int] = {}
     link: Link | None = None
     outgoing: Outgoing | None = None
     connecting: asyncio.Task[None] | None = None

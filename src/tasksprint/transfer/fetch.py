@@ -14,11 +14,11 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from tasksprint import limits
@@ -43,8 +43,7 @@ _NO_PERMITS: Mapping[str, bytes] = {}
 Request = wire.Fetch | wire.GetLog
 
 
-@dataclass(slots=True)
-class FetchRequest:
+class FetchRequest(Struct):
     """One fetch: the request, its supplier, the callbacks for the outcome, and the progress so far."""
 
     make: Callable[[int], Request]
@@ -103,15 +102,14 @@ class FetchFailed(Exception):
         self.kind = kind
 
 
-@dataclass(slots=True)
-class SupplierConnection:
+class SupplierConnection(Struct):
     """One connection to a supplier, and the requests that are pending on it."""
 
     name: str
     address: str
     link: Link | None = None
     connecting: bool = False
-    wanted: dict[int, FetchRequest] = field(default_factory=dict)  # The pending fetches, by request number.
+    wanted: dict[int, FetchRequest] = {}  # The pending fetches, by request number.
     # The callbacks to call when the peer responds, one for each unanswered `Fetches` message (a batch of requests).
     batches: deque[Callable[[], None]] = field(default_factory=deque)
     is_inbound: bool = False  # Whether the peer opened the connection, as a caller does to upload its own data.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import zlib
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.wire.content import piece_digest
@@ -20,14 +21,13 @@ def retry_delay_ms(tries: int) -> int | None:
     return None if tries >= limits.FETCH_TRIES else RETRY_MS[min(tries, len(RETRY_MS)) - 1]
 
 
-@dataclass(slots=True)
-class Incoming:
+class Incoming(Struct):
     """A piece that is being received into memory."""
 
     size: int
     digest: bytes
     received: int = 0
-    parts: list[bytes | memoryview] = field(default_factory=list)
+    parts: list[bytes | memoryview] = []
 
     def take(self, data: bytes | memoryview) -> bytes | None:
         """Add a chunk, and return the piece's contents once they are complete.

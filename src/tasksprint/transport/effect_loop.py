@@ -21,8 +21,9 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from tasksprint.limits import TURN_MS
 from tasksprint.transport.link import Link
@@ -56,8 +57,7 @@ class Flushable(Protocol):
     def flush(self) -> None: ...
 
 
-@dataclass(slots=True, eq=False)
-class _Steps:
+class _Steps(Struct, eq=False):
     """The remaining steps of an I/O action (effect) that is too slow to perform in one go."""
 
     steps: Iterator[None]

@@ -12,12 +12,12 @@ import os
 import re
 import secrets
 import sys
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
+from msgspec.structs import replace
 
 from tasksprint.basics.members import Member, Members, founders
 from tasksprint.basics.names import host_of, is_loopback

@@ -7,19 +7,19 @@ steps.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
 
 
-@dataclass(slots=True, eq=False)
-class HostedActor:
+class HostedActor(Struct, eq=False):
     """An actor that has a node or steps on this client."""
 
     job: int
     number: int
     node: NodeRecord | None = None
-    steps: dict[AttemptId, AttemptRecord] = field(default_factory=dict)  # The live attempts, in any state.
+    steps: dict[AttemptId, AttemptRecord] = {}  # The live attempts, in any state.
 
     def next_step(self) -> AttemptRecord | None:
         """Return the first step if it can be sent to the node, or else None."""

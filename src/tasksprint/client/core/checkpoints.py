@@ -12,8 +12,9 @@ checkpoint, the attempt starts from scratch.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from tasksprint.client.core.effects import CopyResult, DropFetched, Effect
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState
@@ -36,13 +37,12 @@ class _Unreported(NamedTuple):
     piece: Piece
 
 
-@dataclass(slots=True, eq=False)
-class _CheckpointFetch:
+class _CheckpointFetch(Struct, eq=False):
     """A checkpoint that is being fetched, and the attempts that wait for it."""
 
     job_id: str
     addresses: list[str]  # The clients that hold the checkpoint and have not been tried yet.
-    attempts: list[AttemptRecord] = field(default_factory=list)
+    attempts: list[AttemptRecord] = []
 
 
 class Checkpoints:

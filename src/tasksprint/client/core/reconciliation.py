@@ -11,8 +11,9 @@ first full update after that report tells it which of them to keep.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum, auto
+
+from msgspec import Struct
 
 from tasksprint.client.core.records import AttemptId, AttemptState, JobRecord
 from tasksprint.client.core.session import ClientSession
@@ -32,35 +33,30 @@ class Scope(Enum):
     NO_SESSION = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class Update:
+class Update(Struct, frozen=True):
     """A complete set of changes from the coordinators."""
 
     scope: Scope
     changes: Sequence[AnyChange] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Abort:
+class Abort(Struct, frozen=True):
     """Kill an attempt without a grace period, because its task has side effects and may already run elsewhere."""
 
     attempt: AttemptId
 
 
-@dataclass(frozen=True, slots=True)
-class ForgetSuppliers:
+class ForgetSuppliers(Struct, frozen=True):
     """Discard the known locations of inputs, which are out of date."""
 
 
-@dataclass(frozen=True, slots=True)
-class PruneOutputs:
+class PruneOutputs(Struct, frozen=True):
     """Delete the retained outputs of ended jobs, except those listed in `kept`."""
 
     kept: list[KeepOutputs]
 
 
-@dataclass(frozen=True, slots=True)
-class PruneResults:
+class PruneResults(Struct, frozen=True):
     """Drop the results that the update did not ask to keep, except the results of the attempts in `spared`."""
 
     spared: set[AttemptId]

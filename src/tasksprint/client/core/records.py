@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from tasksprint.view.client_changes import Assign, JobInfo
 from tasksprint.view.operations import Running
@@ -32,21 +33,20 @@ class ResolvedInput(NamedTuple):
     piece: Piece
 
 
-@dataclass(slots=True, eq=False)
-class AttemptRecord:
+class AttemptRecord(Struct, eq=False):
     """An attempt that is assigned to this client."""
 
     id: AttemptId
     assign: Assign
     # The (task, key) of each input, in the order in which the node receives them.
-    prerequisites: list[tuple[int, str]] = field(default_factory=list)
+    prerequisites: list[tuple[int, str]] = []
     state: AttemptState = AttemptState.WAITING
     missing: int = 0  # The number of inputs that have not arrived yet.
     # The inputs that have arrived, by (task, key).
-    inputs: dict[tuple[int, str], ResolvedInput] = field(default_factory=dict)
+    inputs: dict[tuple[int, str], ResolvedInput] = {}
     # The (task, attempt, digest) of each input whose result the coordinators had not recorded yet. The `Done` report
     # lists these, so that the coordinators can verify them.
-    made_of: dict[tuple[int, int, bytes], None] = field(default_factory=dict)
+    made_of: dict[tuple[int, int, bytes], None] = {}
     node: int = 0
     since_ms: int = 0  # When the attempt was assigned or, once its inputs have arrived, when it became ready.
     waited_ms: int = 0  # How long the attempt waited for its inputs.
@@ -60,8 +60,7 @@ class AttemptRecord:
     is_cached: bool = False  # Whether this client keeps the result beyond its job.
 
 
-@dataclass(slots=True, eq=False)
-class NodeRecord:
+class NodeRecord(Struct, eq=False):
     """What the client's state machine knows about one node process."""
 
     number: int
@@ -70,19 +69,18 @@ class NodeRecord:
     ready: bool = False
     began: bool = False  # Whether the node has ever been ready.
     # The attempts sent to the node, in the order in which it runs them.
-    sent: dict[AttemptId, AttemptRecord] = field(default_factory=dict)
+    sent: dict[AttemptId, AttemptRecord] = {}
     taken: int = 0  # The number of slots that the node currently occupies.
     gpus: tuple[int, ...] = ()  # The GPUs reserved for the node until it exits.
     closing: bool = False  # The node is exiting or its current task is being cancelled.
     actor: int = 0  # The actor that the node belongs to, or 0 if it runs ordinary tasks.
 
 
-@dataclass(slots=True, eq=False)
-class JobRecord:
+class JobRecord(Struct, eq=False):
     """A job that this client takes part in, and its live attempts."""
 
     info: JobInfo
-    attempts: dict[AttemptId, AttemptRecord] = field(default_factory=dict)
+    attempts: dict[AttemptId, AttemptRecord] = {}
 
 
 def running(jobs: Iterable[JobRecord]) -> list[Running]:

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from tasksprint import limits
 from tasksprint.client.core import effects
@@ -25,14 +26,13 @@ from tasksprint.view.client_changes import JobInfo
 KILLED_STARTS = 4
 
 
-@dataclass(slots=True, eq=False)
-class _JobQueue:
+class _JobQueue(Struct, eq=False):
     """The ready attempts and the nodes of one job."""
 
     info: JobInfo
     ready: deque[AttemptRecord] = field(default_factory=deque)
     ready_without_slot: deque[AttemptRecord] = field(default_factory=deque)  # Ready attempts that need no slot.
-    nodes: dict[int, NodeRecord] = field(default_factory=dict)
+    nodes: dict[int, NodeRecord] = {}
     run_us: int = 0  # The moving average of the run time of a task, or 0 if unknown.
     # The number of short tasks to queue on a node in advance, so that the node never waits for the client.
     sent_ahead: int = 0

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Protocol
+
+from msgspec import Struct, field
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.records import PieceId
@@ -34,8 +35,7 @@ class FetchListener(Protocol):
     def fetch_failed(self, piece_id: PieceId, kind: str, reason: str) -> None: ...
 
 
-@dataclass(slots=True, eq=False)
-class SupplierQueue:
+class SupplierQueue(Struct, eq=False):
     """The pieces that have yet to be requested from one supplier (the client that holds them)."""
 
     pieces: OrderedDict[PieceId, str] = field(default_factory=OrderedDict)  # Maps each piece to its job id.

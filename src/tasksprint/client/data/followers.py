@@ -7,7 +7,8 @@ the coordinators name its attempt, and fetches one that is too large or found th
 from __future__ import annotations
 
 from collections import OrderedDict
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from tasksprint.limits import ANNOUNCED_BYTES
 from tasksprint.view.client_changes import Assign
@@ -17,8 +18,7 @@ from tasksprint.wire.results import Result
 REMEMBERED = 1_024  # The number of announcements per connection that are compared with later fetches.
 
 
-@dataclass(slots=True)
-class Follower:
+class Follower(Struct):
     """A caller that follows a job, on one connection."""
 
     job_id: str

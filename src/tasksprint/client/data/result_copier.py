@@ -6,12 +6,12 @@ The first request returns the list of pieces and the small values. The other pie
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 import msgspec
+from msgspec import Struct
 
 from tasksprint.client.core.effects import CopyResult
 from tasksprint.client.core.records import AttemptId
@@ -21,13 +21,12 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire.results import WHOLE, Piece, Result, piece_digest, read_contents, result_digest
 
 
-@dataclass(slots=True, eq=False)
-class _CopyInProgress:
+class _CopyInProgress(Struct, eq=False):
     """A result that is being copied."""
 
     effect: CopyResult
-    pieces: dict[str, Piece] = field(default_factory=dict)
-    wanted: dict[str, FetchRequest] = field(default_factory=dict)
+    pieces: dict[str, Piece] = {}
+    wanted: dict[str, FetchRequest] = {}
 
 
 class CopyListener(Protocol):

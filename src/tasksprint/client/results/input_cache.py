@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.client.core import effects
@@ -21,8 +22,7 @@ FETCHED_CACHE_BYTES = 256 * limits.MIB
 RECORD_BYTES = 4 * limits.KIB
 
 
-@dataclass(slots=True, eq=False)
-class _CacheEntry:
+class _CacheEntry(Struct, eq=False):
     result_digest: bytes
     piece: Piece
     users: int = 0  # The number of attempts that use the piece.

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple, Protocol
+
+from msgspec import Struct
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.effects import Effect
@@ -45,12 +46,11 @@ class AttemptListener(Protocol):
     def fail(self, attempt: AttemptRecord, kind: str, error: str) -> None: ...
 
 
-@dataclass(slots=True, eq=False)
-class _JobInputs:
+class _JobInputs(Struct, eq=False):
     job_id: str
     locations: InputLocations  # The locations of the job's prerequisites.
     # The attempts that wait for each piece, by task and key.
-    waits: dict[int, dict[str, list[AttemptRecord]]] = field(default_factory=dict)
+    waits: dict[int, dict[str, list[AttemptRecord]]] = {}
 
 
 class _Retry(NamedTuple):

@@ -14,8 +14,9 @@ done incrementally (see `clean_up`).
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.effects import Effect
@@ -30,28 +31,26 @@ from tasksprint.wire.results import Result, StoredResult, pack_small, result_key
 CLEANUP_BATCH = 5_000  # How many results one call to `clean_up` examines or frees. This takes a few milliseconds.
 
 
-@dataclass(slots=True, eq=False)
-class JobResults:
+class JobResults(Struct, eq=False):
     """The results of one job."""
 
     job_id: str
     results: SegmentedDict = field(default_factory=SegmentedDict)
-    restoring: set[int] = field(default_factory=set)  # The tasks whose results are being taken from the cache.
+    restoring: set[int] = set()  # The tasks whose results are being taken from the cache.
     # The (task, attempt) of each result that was damaged or missing, here or in the cache.
-    lost: set[tuple[int, int]] = field(default_factory=set)
+    lost: set[tuple[int, int]] = set()
 
 
-@dataclass(slots=True, eq=False)
-class WantedResults:
+class WantedResults(Struct, eq=False):
     """The results of one job that this client must keep, according to a full update from the coordinators."""
 
     names: list[int]  # The ids of the results that were stored when the update began.
     wanted: HeldResults = field(default_factory=HeldResults)
     # The (task, checkpoint id) of each wanted checkpoint.
-    checkpoints: dict[tuple[int, int], None] = field(default_factory=dict)
+    checkpoints: dict[tuple[int, int], None] = {}
     # The (task, attempt) of each active attempt and each newly copied result. These are kept, because the coordinators
     # may not know of them yet. They are not in `wanted`, which can hold only one attempt per task.
-    named: dict[tuple[int, int], None] = field(default_factory=dict)
+    named: dict[tuple[int, int], None] = {}
 
     def keeps(self, task: int, attempt: int) -> bool:
         if (task, attempt) in self.named:

@@ -7,7 +7,7 @@ check and retry. A request that is repeated, because the leader died before it r
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from tasksprint.basics import codec
 from tasksprint.basics.members import NOBODY, OLD_COORDINATOR, TOKENS_LISTED_SINCE, Member, Members
@@ -25,8 +25,7 @@ from tasksprint.view.rules import FIRST, UnknownRules
 from tasksprint.wire.messages import Answer, ChangeMembers, NotLeader
 
 
-@dataclass(slots=True)
-class PendingChange:
+class PendingChange(Struct):
     """A request to change the members that has not been answered yet."""
 
     link: int

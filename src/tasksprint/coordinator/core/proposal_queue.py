@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from tasksprint import limits
 from tasksprint.basics import codec
@@ -29,8 +30,7 @@ class QueuedOperation(NamedTuple):
     after: Callable[[], None] | None
 
 
-@dataclass(slots=True)
-class ProposalQueue:
+class ProposalQueue(Struct):
     """Batches operations into log entries.
 
     When the log is idle, an entry is proposed immediately. Under load it is proposed when the previous entry is chosen,
@@ -44,7 +44,7 @@ class ProposalQueue:
     # (see schedulers/early_event.py).
     is_held: bool = False
     # The callbacks of proposed entries, by log index.
-    proposed: dict[int, list[Callable[[], None]]] = field(default_factory=dict)
+    proposed: dict[int, list[Callable[[], None]]] = {}
 
     def add(self, operation: AnyOperation, after: Callable[[], None] | None, now_ms: int) -> None:
         """Queue an operation for the log.

@@ -22,9 +22,10 @@ A caller that loses its access cannot come back. Its job ends as if it had close
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from itertools import islice
 from typing import Protocol
+
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.coordinator.requests.validation import Refused
@@ -71,8 +72,7 @@ LARGE_BYTES = 64 * limits.KIB
 KINDS = {"task_done": "done", "task_failed": "failed", "task_killed": "killed"}
 
 
-@dataclass(slots=True)
-class Caller:
+class Caller(Struct):
     """The leader's session with the caller of one job."""
 
     link: int
@@ -86,9 +86,9 @@ class Caller:
     restarts_index: int = 0  # The log entry up to which the caller has been sent the restarts of its tasks.
     last_received_ms: int = 0  # The cluster time of the caller's last message.
     # For each task that waits for an upload from the caller, the attempt for which the upload was requested.
-    asked: dict[int, int] = field(default_factory=dict)
+    asked: dict[int, int] = {}
     # The messages that the caller has not acknowledged, as (sequence number of the last event, size in bytes).
-    unacked: list[tuple[int, int]] = field(default_factory=list)
+    unacked: list[tuple[int, int]] = []
 
 
 class CoordinatorState(Protocol):

@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict
 from typing import NamedTuple, get_args
 
 import msgspec
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.basics.job_variables import hidden_in_status
@@ -61,8 +62,7 @@ class HeldRegistration(NamedTuple):
     nonce: int
 
 
-@dataclass(slots=True)
-class HeldPoll:
+class HeldPoll(Struct):
     """A client's long poll. After one poll, the client is sent every change until its connection or session ends."""
 
     link: int
@@ -72,8 +72,7 @@ class HeldPoll:
     has_rival: bool = False  # Whether a warning has named another process with this client's id.
 
 
-@dataclass(slots=True)
-class HeldWatch:
+class HeldWatch(Struct):
     """A submitter's request for a job's next update, which waits until the job changes or the deadline passes."""
 
     link: int
@@ -155,8 +154,7 @@ def update_of(machine: Machine, request: int, state: JobState, first: int, end: 
     )
 
 
-@dataclass(slots=True)
-class HeldRequests:
+class HeldRequests(Struct):
     """The polls, registrations and watches that wait for an answer. Answers go to `send(link, message)`.
 
     If building an answer raises an exception, only the sender of that request is affected and has to start over.
@@ -165,27 +163,27 @@ class HeldRequests:
     send: Callable[[int, Answer], None]
     callers: Callers
     # The effects other than answers, such as a Defect for each answer that could not be built.
-    effects: list[Effect] = field(default_factory=list)
-    polls: dict[str, HeldPoll] = field(default_factory=dict)
-    registering: dict[str, HeldRegistration] = field(default_factory=dict)  # The pending registration of each client.
-    acked_sent: dict[str, int] = field(default_factory=dict)
+    effects: list[Effect] = []
+    polls: dict[str, HeldPoll] = {}
+    registering: dict[str, HeldRegistration] = {}  # The pending registration of each client.
+    acked_sent: dict[str, int] = {}
     # The clients whose latest reports have not been acknowledged yet.
-    unacked: dict[str, None] = field(default_factory=dict)
+    unacked: dict[str, None] = {}
     # The submitters' waiting requests for job updates, by job id.
-    watches: dict[str, list[HeldWatch]] = field(default_factory=dict)
+    watches: dict[str, list[HeldWatch]] = {}
     # The ids of the watched jobs that have changed. Their watchers get an update at the next periodic tick.
-    changed_jobs: dict[str, None] = field(default_factory=dict)
+    changed_jobs: dict[str, None] = {}
     # The last NotLeader or Unregistered reply sent on each connection, so that it is not repeated.
-    refused: dict[int, NotLeader | Unregistered] = field(default_factory=dict)
+    refused: dict[int, NotLeader | Unregistered] = {}
 
-    warnings: list[str] = field(default_factory=list)  # Lines for the coordinator's own log.
-    heard_ms: dict[str, int] = field(default_factory=dict)  # The send time of each client's last logged heartbeat.
+    warnings: list[str] = []  # Lines for the coordinator's own log.
+    heard_ms: dict[str, int] = {}  # The send time of each client's last logged heartbeat.
     # For each connection, the factor last announced on it (in a `Pace` message) by which a large cluster lengthens
     # heartbeat intervals and timeouts. Clients that do not understand `Pace` have no entry.
-    stretches: dict[int, int] = field(default_factory=dict)
+    stretches: dict[int, int] = {}
     # For each connection, the clients that have polled or registered on it. This avoids a search of all clients when a
     # connection closes.
-    clients_on: dict[int, dict[str, None]] = field(default_factory=dict)
+    clients_on: dict[int, dict[str, None]] = {}
 
     def announce_pace(self, machine: Machine, link: int) -> bool:
         """Send the factor for heartbeat intervals (`Pace`) if it has changed, and return whether it was sent.

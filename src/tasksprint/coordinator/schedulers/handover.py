@@ -16,8 +16,9 @@ the follower delays its campaigns, so that it becomes leader only if no other co
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from tasksprint.coordinator.core.effects import SendPeer
 from tasksprint.limits import ELECTION_MS, HANDOVERS_MAX, HANDOVERS_MS, PAUSE_MAX_MS, PAUSE_MS
@@ -30,8 +31,7 @@ NEVER_READY: Final = -1  # The value of `GivenUp.event` for an instance that fai
 UNKNOWN, MACHINE, PROGRAM = "unknown", "machine", "program"
 
 
-@dataclass(slots=True)
-class GivenUp:
+class GivenUp(Struct):
     """A persistent failure of a job's scheduler on this coordinator. It is kept until a new instance gets past it."""
 
     event: int  # The last event answered before the failure, or NEVER_READY.

@@ -7,7 +7,7 @@ its output into the replicated log. Each coordinator then appends the lines that
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from tasksprint.coordinator.core.effects import LogRelayed
 from tasksprint.view.machine import Machine
@@ -17,8 +17,7 @@ from tasksprint.view.state.cluster_state import Changed
 TAIL_CHARS = 128 * 1024
 
 
-@dataclass(slots=True)
-class JobOutput:
+class JobOutput(Struct):
     """What one job's scheduler has printed, locally and on the leader."""
 
     lines: int = 0  # The number of lines that the local instance has printed.

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from tasksprint import limits
 from tasksprint.limits import EVENTS_WITHOUT_SAVE, EVENTS_WITHOUT_SAVE_BYTES
@@ -23,8 +24,7 @@ def work_of(action: AnyAction) -> int:
     return 1 + -(-len(action.prerequisites) // 4) if isinstance(action, StartTask) else 1
 
 
-@dataclass(slots=True)
-class AnswerChunk:
+class AnswerChunk(Struct):
     """Chunk number `part` of a scheduler's answer to event `seq`. `last` is True for the final chunk."""
 
     seq: int
@@ -41,8 +41,7 @@ class DecidedDigest(NamedTuple):
     digest: bytes
 
 
-@dataclass(slots=True)
-class SchedulerInstance:
+class SchedulerInstance(Struct):
     """A scheduler instance: one run of one job's scheduler on this coordinator."""
 
     job: int
@@ -63,7 +62,7 @@ class SchedulerInstance:
     compared: bytes = b""
     compared_seq: int = 0  # The last event whose answer was compared, completely or in part.
     # Encoded actions of the answer to event `partial_seq` that are not yet in a chunk.
-    partial: list[bytes] = field(default_factory=list)
+    partial: list[bytes] = []
     partial_bytes: int = 0
     partial_work: int = 0
     partial_seq: int = 0

@@ -16,10 +16,11 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from tasksprint import limits
 from tasksprint.basics import exit_codes
@@ -57,8 +58,7 @@ MANY_DECISIONS = 100  # Reading a scheduler's message with this many decisions t
 _records = msgspec.msgpack.Decoder(AnyRecord)
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Struct, frozen=True):
     """The configuration of one coordinator process."""
 
     cluster: str
@@ -76,7 +76,7 @@ class Config:
     owner: int = -1  # The replica id recorded in the journal's files. -1 means `id`.
     rulebook: Rulebook = RULES
     # The current addresses of other coordinators, which override those in the log.
-    moved: Mapping[int, str] = field(default_factory=dict)
+    moved: Mapping[int, str] = {}
     # The maximum number of one user's schedulers that may be starting at the same time.
     starting: int = limits.SCHEDULERS_STARTING
 

@@ -15,11 +15,12 @@ import math
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import CancelledError
-from dataclasses import replace
 from functools import partial
 from itertools import islice, takewhile
 from pickle import PicklingError
 from typing import Any, NamedTuple, Protocol
+
+from msgspec.structs import replace
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors import answers

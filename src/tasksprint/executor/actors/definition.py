@@ -5,9 +5,10 @@ from __future__ import annotations
 import hashlib
 import inspect
 import json
-from dataclasses import dataclass, field
 from types import CodeType
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
 from tasksprint.executor.caller_code.sent_globals import Checked
@@ -19,8 +20,7 @@ from tasksprint.worker.actors.actors import READ_ONLY
 _POSITIONS = ("__module__", "__doc__", "__firstlineno__", "__static_attributes__")
 
 
-@dataclass(frozen=True, slots=True)
-class Definition:
+class Definition(Struct, frozen=True):
     """The class and options of an actor."""
 
     kind: str  # The name of the class.
@@ -28,10 +28,10 @@ class Definition:
     methods: frozenset[str] | None  # None if the methods are not known before the object exists.
     read_only: frozenset[str]
     # The user modules and the script's classes that another call needs in order to unpickle the actor's results.
-    modules: set[str] = field(default_factory=set)
-    names: set[str] = field(default_factory=set)
+    modules: set[str] = set()
+    names: set[str] = set()
     # The script's globals as the actor has first got them. Every call uses these, so that a replay sees the same.
-    globals: Checked = field(default_factory=dict)
+    globals: Checked = {}
     digest: str = ""  # The digest of the class's code, or "" if it is unknown.
     coroutines: frozenset[str] = frozenset()  # The methods that are `async`.
 

@@ -11,9 +11,10 @@ import pickle
 import sys
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from tasksprint.basics import codec
 from tasksprint.executor.actors import remote
@@ -49,13 +50,12 @@ class Address(NamedTuple):
     submit: Callable[[str, tuple[Any, ...], dict[str, Any], tuple[int, Callable[[Any], None]]], Call[Any]]
 
 
-@dataclass(slots=True, eq=False)
-class _Record:
+class _Record(Struct, eq=False):
     content: tuple[str, str, bytes]  # The actor, the method and the digest of the arguments.
     order: int  # The number of records before this one.
     call: Call[Any] | None = None  # The call, until it has an answer.
     answer: bytes | None = None
-    replies: list[Reply] | None = field(default_factory=list)  # The runs that wait, or None once there is an answer.
+    replies: list[Reply] | None = []  # The runs that wait, or None once there is an answer.
     error: BaseException | None = None  # The exception in the answer.
     is_unread: bool = False  # Whether the sender has ended without reading the answer.
 

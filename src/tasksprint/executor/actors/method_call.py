@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 import weakref
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from tasksprint.basics.user_warnings import user_line
 from tasksprint.executor.actors.definition import Definition
@@ -34,8 +35,7 @@ class CallTarget(Protocol):
     def send_soon(self) -> None: ...
 
 
-@dataclass(slots=True)
-class _Unread:
+class _Unread(Struct):
     """What is needed to log an exception that nobody has read."""
 
     line: tuple[str, int] | None  # Where the user made the call.

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import MutableMapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tasksprint.basics.user_warnings import user_line
@@ -29,15 +29,14 @@ from tasksprint.worker.pickling.file_memory import MAP_BYTES
 _logger = logging.getLogger("tasksprint")
 
 
-@dataclass(slots=True, eq=False)
-class SentStep:
+class SentStep(Struct, eq=False):
     """A step on the cluster."""
 
     task: int
     op: str
-    calls: list[MethodCall] = field(default_factory=list)
+    calls: list[MethodCall] = []
     # The requests of the calls. They keep the arguments available for as long as the step may be replayed.
-    requests: list[CallRequest] = field(default_factory=list)
+    requests: list[CallRequest] = []
     end: End | None = None  # Set once the step has ended and its value has arrived.
     value: Encoded | None = None
     fetch_error: str = ""

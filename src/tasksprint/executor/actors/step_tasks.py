@@ -5,10 +5,10 @@ from __future__ import annotations
 import copy
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.executor.actors.held_outcome import HeldOutcome
@@ -36,12 +36,11 @@ def check_options(options: Options, what: str) -> None:
             raise ValueError(f"the option {name} does not apply to {what}")
 
 
-@dataclass(slots=True)
-class Inputs:
+class Inputs(Struct):
     """The inputs of a step besides the previous step."""
 
-    tasks: dict[int, int] = field(default_factory=dict)  # The task that has each input, by input number.
-    inline: dict[str, str] = field(default_factory=dict)
+    tasks: dict[int, int] = {}  # The task that has each input, by input number.
+    inline: dict[str, str] = {}
 
     def add(self, given: Mapping[int, Any], task_for: Callable[[int], int] = int) -> None:
         """Add futures and uploaded data. An outcome that is not on the cluster is sent inline.

@@ -9,7 +9,6 @@ import threading
 import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from operator import getitem
@@ -17,6 +16,7 @@ from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleT
 from typing import Any
 
 from cloudpickle import cloudpickle as internals
+from msgspec import Struct
 
 from tasksprint.executor.caller_code import hashed_cycles, kept_links
 from tasksprint.executor.caller_code.script_code import ScriptCode
@@ -43,17 +43,16 @@ _VALUES = blobs.SIMPLE | {tuple}
 Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
 
 
-@dataclass(slots=True)
-class Covered:
+class Covered(Struct):
     """What the fingerprints of some classes have covered. Workers import these classes, so no pickle of them is sent.
 
     Each model of an ORM leads to the records of all others. Only the first fingerprint has those, and the later ones
     take over its digest and its dependencies.
     """
 
-    parts: dict[int, Any] = field(default_factory=dict)  # By `id`.
+    parts: dict[int, Any] = {}  # By `id`.
     digest: bytes = b""
-    names: set[str] = field(default_factory=set)  # The globals that they refer to.
+    names: set[str] = set()  # The globals that they refer to.
     is_used: bool = False  # Whether the fingerprint in progress has left out one of the parts.
 
     def add(self, made: Pickled, memo: Parts) -> None:
@@ -64,8 +63,7 @@ class Covered:
             made.data, made.names, self.is_used = made.data + earlier, self.names.copy(), False
 
 
-@dataclass(slots=True, weakref_slot=True)
-class Subject:
+class Subject(Struct, weakref=True):
     """A global, and how to pickle it."""
 
     name: str
@@ -78,13 +76,13 @@ class Subject:
     has_lender: bool = False  # Whether it has a part of another global.
     has_old_lender: bool = False  # Whether such a global was pickled for an earlier call.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
-    references: Mapping[int, Any] = field(default_factory=dict)
-    parts: Parts = field(default_factory=dict)
-    mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
-    regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
-    unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
-    lazy: set[int] = field(default_factory=set)  # Those that are sent as None, because a worker creates them again.
-    early_keys: set[int] = field(default_factory=set)  # See `hashed_cycles`.
+    references: Mapping[int, Any] = {}
+    parts: Parts = {}
+    mapped: dict[int, Any] = {}  # The parts that may be in shared memory, by `id`.
+    regions: dict[int, shared_memory.Region] = {}  # The shared memory of those that are.
+    unsendable: set[int] = set()  # The `id` of each part that cannot be pickled.
+    lazy: set[int] = set()  # Those that are sent as None, because a worker creates them again.
+    early_keys: set[int] = set()  # See `hashed_cycles`.
     whole_views: dict[int, Any] | None = None  # The first global or part that covers each root, by the root's `id`.
     described: int = 0  # The number of parts that `describe` has been asked about.
     covered: Covered | None = None  # For a class that a worker imports if it is partial.

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from dataclasses import replace
 from types import FunctionType
 from typing import Any
+
+from msgspec.structs import replace
 
 from tasksprint.executor.caller_code import compiled_arguments, script_source
 from tasksprint.executor.caller_code.definitions import Subject

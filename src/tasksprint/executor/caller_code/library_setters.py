@@ -12,10 +12,11 @@ from abc import ABCMeta
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
 from inspect import getattr_static
 from itertools import islice, takewhile
 from types import FunctionType, ModuleType
+
+from msgspec import Struct
 
 from tasksprint.executor.caller_code.library_stores import COVERED, dropped_calls
 from tasksprint.executor.caller_code.script_code import running_frames
@@ -64,8 +65,7 @@ def _full_name(path: Path, caller: Code, callee: Code) -> str:
     return ".".join([_package(callee.scope["__name__"]), first.__name__, *path[1:]])
 
 
-@dataclass
-class _Function:
+class _Function(Struct):
     """A function, with the parts of libraries that it is given. A route starts with the name of a module."""
 
     code: Code

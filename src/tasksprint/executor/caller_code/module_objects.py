@@ -9,11 +9,12 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Container, Hashable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
 from enum import Enum
 from types import CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
+
+from msgspec import Struct
 
 from tasksprint.executor.caller_code.cache_changes import has_one_result, has_run, is_result_sent, is_users_cache
 from tasksprint.executor.caller_code.fixed_attributes import (
@@ -42,8 +43,7 @@ _REFERENCE = "reference"
 _CONTAINERS = list, dict, set, deque, Counter, OrderedDict, defaultdict
 
 
-@dataclass(slots=True)
-class NumberedObject:
+class NumberedObject(Struct):
     """One object, and where it was first found."""
 
     value: Any
@@ -63,15 +63,14 @@ class NumberedObject:
         return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and is_of_library(self.value))
 
 
-@dataclass(slots=True)
-class Described:
+class Described(Struct):
     """A record and what a worker needs for it. The pickle of a leaf is not yet part of the record."""
 
     record: Record
-    parts: list[int] = field(default_factory=list)  # The records that it refers to.
-    modules: set[str] = field(default_factory=set)
-    names: set[str] = field(default_factory=set)  # The script's globals.
-    receivers: list[str] = field(default_factory=list)  # The functions that are connected to a signal.
+    parts: list[int] = []  # The records that it refers to.
+    modules: set[str] = set()
+    names: set[str] = set()  # The script's globals.
+    receivers: list[str] = []  # The functions that are connected to a signal.
     pickled: tuple[bytes, blobs.Buffers] | None = None
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 import xxhash
+from msgspec import Struct
 
 from tasksprint.executor.caller_code import named_nans
 from tasksprint.executor.caller_code.global_versions import DELETED, GlobalVersions, TooLarge
@@ -35,13 +35,12 @@ _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", 
 _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
 
 
-@dataclass(slots=True)
-class GlobalsTable:
+class GlobalsTable(Struct):
     """The definitions of the globals that a call may use."""
 
     pickled: Pickled | None = None
     digest: str = ""
-    classes: set[str] = field(default_factory=set)
+    classes: set[str] = set()
     blob: str | int = ""
 
 

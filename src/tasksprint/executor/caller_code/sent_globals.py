@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from tasksprint.executor.caller_code import seals
 from tasksprint.executor.caller_code.definitions import Parts
 from tasksprint.executor.pickling.pickles import Pickled
 
 
-@dataclass(slots=True)
-class _Flaws:
+class _Flaws(Struct):
     """What a copy of a global lacks."""
 
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
@@ -22,8 +22,7 @@ class _Flaws:
     state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
 
 
-@dataclass(slots=True, eq=False)
-class Global:
+class Global(Struct, eq=False):
     """The pickled definition of one global, and the state that detects changes to it."""
 
     digest: bytes  # The digest of the whole value.
@@ -37,9 +36,9 @@ class Global:
     # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
     seal: seals.Seal | None = None
     checks: int = 0  # How often the value has been pickled with this result.
-    parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
-    shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
-    lenders: dict[str, Global] = field(default_factory=dict)
+    parts: dict[int, int] = {}  # The position of each object that it can lend, by `id`.
+    shared: set[int] = set()  # The `id` of each inner part that is lent or borrowed.
+    lenders: dict[str, Global] = {}
     is_outdated: bool = False  # Whether it is a held object that must be reset with a global that has changed.
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_code: bool = False  # Whether it is a function or class of the script.

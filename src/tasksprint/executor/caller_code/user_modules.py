@@ -8,12 +8,13 @@ import time
 import typing
 from collections import ChainMap
 from collections.abc import Iterable, Sequence, Set
-from dataclasses import dataclass
 from functools import cached_property
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint.executor.caller_code.imported_code import (
     SourceFile,
@@ -40,8 +41,7 @@ from tasksprint.worker.pickling.module_locations import (
 _code_of = attrgetter("__code__")
 
 
-@dataclass
-class _Imported:
+class _Imported(Struct, dict=True):
     """A user module that the caller has imported, with the state that reveals a later change to it."""
 
     module: ModuleType

@@ -8,10 +8,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError, Future
-from dataclasses import replace
 from pickle import PicklingError
 from sys import getsizeof
 from typing import Any, Protocol
+
+from msgspec.structs import replace
 
 from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.futures import Call, CallRequest

@@ -6,8 +6,9 @@ A call runs either one item or a *range* of consecutive items.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call, CallOwner, CallRequest

@@ -13,7 +13,6 @@ import pickle
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass, field
 from functools import partial, update_wrapper
 from operator import is_
 from pathlib import Path
@@ -21,6 +20,7 @@ from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, Protocol
 
 from cloudpickle import cloudpickle as internals
+from msgspec import Struct
 
 from tasksprint.executor.pickling import memmaps
 from tasksprint.executor.pickling.kept_value import KeptValue
@@ -54,25 +54,24 @@ class Owner(Protocol):
     def owns(self, handle: object) -> bool: ...
 
 
-@dataclass(slots=True)
-class Pickled:
+class Pickled(Struct):
     """A pickle with its out-of-band buffers, and everything that a node needs to load it."""
 
     data: bytes
     buffers: blobs.Buffers
     # The futures and uploaded data that the pickle refers to, by number.
-    given: dict[int, Any] = field(default_factory=dict)
+    given: dict[int, Any] = {}
     # The names of the modules that the pickle needs, except those that are known to be installed packages.
-    modules: set[str] = field(default_factory=set)
-    names: set[str] = field(default_factory=set)  # The script's globals that the pickled code may use.
-    assigned: set[str] = field(default_factory=set)  # The subset of `names` that the code assigns to.
+    modules: set[str] = set()
+    names: set[str] = set()  # The script's globals that the pickled code may use.
+    assigned: set[str] = set()  # The subset of `names` that the code assigns to.
     maps_files: bool = False  # Whether the pickle refers to a `numpy.memmap` by file name.
     shared: Shared | None = None  # The uploaded copy of the pickle, if the pickle was too large for the log.
     # The pickle's location in a temporary file, if it was written to one for local nodes (`executor.pickling.spool`).
     location: str = ""
     # References to the temporary files that hold this pickle or its arrays. They keep the files from being deleted
     # while a call needs them.
-    spooled: list[Spooled] = field(default_factory=list)
+    spooled: list[Spooled] = []
 
     @property
     def is_small(self) -> bool:

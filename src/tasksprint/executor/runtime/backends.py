@@ -10,9 +10,10 @@ import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from tasksprint.api.connect import ClusterAddress, start_local
 from tasksprint.api.notebook import dashboard_command
@@ -30,8 +31,7 @@ from tasksprint.worker.pickling import given
 NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]  # This runs `worker.node`.
 
 
-@dataclass(frozen=True, slots=True)
-class OpenBackend:
+class OpenBackend(Struct, frozen=True):
     """A backend that is ready for use."""
 
     connection: ClusterConnection
@@ -119,8 +119,7 @@ class LocalBackend:
             yield OpenBackend(connection, folder, True, cluster.unless_failed, ready, command)
 
 
-@dataclass(frozen=True, slots=True)
-class RemoteBackend:
+class RemoteBackend(Struct, frozen=True):
     """A long-running cluster that the Executor connects to."""
 
     address: ClusterAddress

@@ -9,11 +9,11 @@ small nested calls are stored in the log. Without that, their loss would make th
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakSet
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tasksprint.executor.futures import Call
@@ -27,8 +27,7 @@ INHERITED_ARGUMENTS = ("python", "context", "script", "prints", "spreads")
 Handover = tuple[int, str]  # The task and the key of the piece that holds the nested calls of an aborted call.
 
 
-@dataclass(eq=False)
-class _OuterTask:
+class _OuterTask(Struct, eq=False):
     """A task that has aborted so that its nested calls can run on the cluster. It restarts when they have finished."""
 
     call: Call[Any]  # The call that the user submitted, from which this task and all its nested calls descend.
@@ -39,8 +38,8 @@ class _OuterTask:
     index: int
     # One entry for each time that the call has aborted to let its nested calls run on the cluster: the piece that holds
     # the nested calls, and the numbers of the tasks that run them.
-    rounds: list[tuple[Handover, list[int]]] = field(default_factory=list)
-    aborted: list[int] = field(default_factory=list)  # The aborted tasks whose nested calls were copied to the log.
+    rounds: list[tuple[Handover, list[int]]] = []
+    aborted: list[int] = []  # The aborted tasks whose nested calls were copied to the log.
     unfinished: int = 0  # The number of tasks from the latest entry of `rounds` that have not finished.
 
 

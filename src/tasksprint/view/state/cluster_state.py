@@ -8,8 +8,9 @@ marks a job as changed for its watchers.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec import Struct
 
 from tasksprint.basics.members import Members
 from tasksprint.limits import CHANGES_KEPT, CHANGES_KEPT_S, CLIENT_TIMEOUT_MS
@@ -63,65 +64,63 @@ class ApplyError(Exception):
         self.error = error
 
 
-@dataclass(slots=True)
-class Changed:
+class Changed(Struct):
     """A summary of what log entries have changed since the coordinator last called `Machine.take`."""
 
     # The clients for which new changes are queued, or whose session has started or ended.
-    clients: set[str] = field(default_factory=set)
-    jobs: set[int] = field(default_factory=set)  # The jobs whose state, task counts or outputs changed.
-    events: set[int] = field(default_factory=set)  # The jobs that have new events for their scheduler.
+    clients: set[str] = set()
+    jobs: set[int] = set()  # The jobs whose state, task counts or outputs changed.
+    events: set[int] = set()  # The jobs that have new events for their scheduler.
     # The (job, event number) of each event for which the scheduler's decision was applied.
-    decided: list[tuple[int, int]] = field(default_factory=list)
-    started: list[int] = field(default_factory=list)
+    decided: list[tuple[int, int]] = []
+    started: list[int] = []
     # Jobs that no longer need a scheduler, because they are finishing or have ended.
-    ended: list[int] = field(default_factory=list)
+    ended: list[int] = []
     # The records of the jobs that have ended. These jobs may already have been dropped from `ClusterState.jobs`.
-    over: list[JobState] = field(default_factory=list)
+    over: list[JobState] = []
     # (job id, requesting user) of each job that was removed.
-    removed: list[tuple[str, str]] = field(default_factory=list)
-    restarted: list[int] = field(default_factory=list)
-    lines: list[tuple[int, str]] = field(default_factory=list)  # (job, line) of each line to add to a job's log.
+    removed: list[tuple[str, str]] = []
+    restarted: list[int] = []
+    lines: list[tuple[int, str]] = []  # (job, line) of each line to add to a job's log.
     # The text that the schedulers of running jobs have printed on the leader.
-    printed: list[Printed] = field(default_factory=list)
+    printed: list[Printed] = []
     # The ballot of a leader that has logged a `HandOver` operation, and should therefore step down.
     handed_over: Ballot = (0, 0)
     # The (leader, log index, leader's digest) for each point at which the leader's digest of the state differed from
     # this replica's.
-    differing: list[tuple[int, int, bytes]] = field(default_factory=list)
+    differing: list[tuple[int, int, bytes]] = []
     # For each program's hash, the reason why its latest uploaded chunk was refused.
-    programs_refused: dict[str, str] = field(default_factory=dict)
+    programs_refused: dict[str, str] = {}
 
 
-@dataclass(slots=True)
-class Backlog:
+class Backlog(Struct):
     """Work that is too large for one log entry. Each later entry does one batch of that work (see `deferred_work`)."""
 
     # The (job, task) of each task with so many prerequisites that only some of them have been added to the dependency
     # graph so far.
-    linking: dict[tuple[int, int], None] = field(default_factory=dict)
+    linking: dict[tuple[int, int], None] = {}
     # For each job, the needed results that were stored on a client whose session has ended. Each must be checked, and
     # recomputed if no copy is left.
-    lost: dict[int, TaskSet] = field(default_factory=dict)
+    lost: dict[int, TaskSet] = {}
     # The finishing jobs for which some outputs have yet to be marked as results that must be kept (`Task.pinned`).
-    pinning: dict[int, None] = field(default_factory=dict)
+    pinning: dict[int, None] = {}
     # For each (job, task) whose result has become available or unavailable, how far the tasks that need the result have
     # been updated. See `dependencies.notify_consumers`.
-    notifying: dict[tuple[int, int], list[tuple[int, Supply]]] = field(default_factory=dict)
+    notifying: dict[tuple[int, int], list[tuple[int, Supply]]] = {}
     # When a task fails, the tasks that need its result are failed in batches. For each failed (job, task), this is the
     # number of the last such task that has been handled.
-    failing: dict[tuple[int, int], int] = field(default_factory=dict)
+    failing: dict[tuple[int, int], int] = {}
     # For each job, the tasks whose results the submitter has released, but whose release has not been applied yet (see
     # view/jobs/caller_jobs.py).
-    releasing: dict[int, list[int]] = field(default_factory=dict)
+    releasing: dict[int, list[int]] = {}
     # The jobs whose scheduler has sent a `Finish` action that has not been completely decoded yet.
-    ending: dict[int, None] = field(default_factory=dict)
-    stopping: dict[int, None] = field(default_factory=dict)  # Finishing jobs with tasks that must still be killed.
+    ending: dict[int, None] = {}
+    stopping: dict[int, None] = {}  # Finishing jobs with tasks that must still be killed.
     # The jobs with an ordered scheduler for which events that were held back can now be delivered.
-    ordering: dict[int, None] = field(default_factory=dict)
+    ordering: dict[int, None] = {}
     # For each job, the tasks that may no longer need their full record. Each is checked, and its record is replaced by
     # a minimal one (a tombstone) if possible.
-    retiring: dict[int, list[int]] = field(default_factory=dict)
+    retiring: dict[int, list[int]] = {}
 
     def __bool__(self) -> bool:
         return any((

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import msgspec
@@ -32,14 +31,13 @@ class Cooldown(NamedTuple):
     most: int
 
 
-@dataclass(slots=True)
-class Limit:
+class Limit(Struct):
     """The state of one name. It exists only while a permit is taken or a task waits for one."""
 
     # The number of permits that are taken, by the count that their tasks give. It includes the cooldowns.
-    taken: dict[int, int] = field(default_factory=dict)
-    holders: dict[tuple[int, int], None] = field(default_factory=dict)  # The (job, task) of each task with a permit.
-    waiting: dict[Waiters, TaskQueue] = field(default_factory=dict)  # The queues in turn order. None is empty.
+    taken: dict[int, int] = {}
+    holders: dict[tuple[int, int], None] = {}  # The (job, task) of each task with a permit.
+    waiting: dict[Waiters, TaskQueue] = {}  # The queues in turn order. None is empty.
 
     @property
     def in_use(self) -> int:
@@ -50,13 +48,12 @@ class Limit:
         return min((most, *self.taken))
 
 
-@dataclass(slots=True)
-class Permits:
+class Permits(Struct):
     """The state of all limits."""
 
-    limits: dict[str, Limit] = field(default_factory=dict)  # By name, in the order in which ticks visit them.
-    due: dict[str, None] = field(default_factory=dict)  # The limits that may be able to grant a permit.
-    cooldowns: list[Cooldown] = field(default_factory=list)  # A heap.
+    limits: dict[str, Limit] = {}  # By name, in the order in which ticks visit them.
+    due: dict[str, None] = {}  # The limits that may be able to grant a permit.
+    cooldowns: list[Cooldown] = []  # A heap.
 
 
 class _Saved(Struct, array_like=True):
