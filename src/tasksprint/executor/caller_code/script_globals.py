@@ -14,7 +14,7 @@ import xxhash
 from msgspec import Struct
 
 from tasksprint.executor.caller_code import named_nans
-from tasksprint.executor.caller_code.global_versions import DELETED, GlobalVersions, TooLarge
+from tasksprint.executor.caller_code.global_versions import DELETED, GlobalVersions
 from tasksprint.executor.caller_code.global_warnings import GlobalWarnings
 from tasksprint.executor.caller_code.imported_globals import (
     SourceEntry,
@@ -129,7 +129,7 @@ class ScriptGlobals:
         return table
 
     def _reach(self, roots: Iterable[str], checked: Checked, *, is_optional: bool = False) -> Checked:
-        """Return the globals that can be reached from `roots`. Raise `TooLarge` if one is optional and too large."""
+        """Return the globals that can be reached from `roots`. Raise OverflowError for a large optional one."""
         namespace = _namespace()
         found: Checked = {}
         waiting = self._lenders_last(roots)
@@ -171,7 +171,7 @@ class ScriptGlobals:
                 continue
             try:
                 found |= self._reach([name], checked, is_optional=True)
-            except TooLarge:
+            except OverflowError:
                 self._too_large[name] = id(value)
         return found
 
