@@ -24,6 +24,7 @@ from tasksprint.executor.caller_code import (
     hashed_cycles,
     kept_links,
     lenders,
+    lost_classes,
     named_nans,
     script_source,
     seals,
@@ -31,11 +32,7 @@ from tasksprint.executor.caller_code import (
 )
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.global_warnings import GlobalWarnings
-from tasksprint.executor.caller_code.imported_globals import (
-    included_in,
-    is_as_imported,
-    is_generated,
-)
+from tasksprint.executor.caller_code.imported_globals import included_in, is_as_imported, is_generated
 from tasksprint.executor.caller_code.lenders import HELD, value_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.sent_globals import Checked, Global
@@ -280,6 +277,8 @@ class GlobalVersions:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         found.is_doubtful |= self._may_fail_to_load(subject, whole)
         self._check_copy(subject, own, found)
+        if found.flaws.loss is None:
+            found.flaws.loss = lost_classes.first_loss(subject, (it for it in samples if id(type(it)) not in objects))
         again = self._subject(subject.name, value)
         if not found.inspected and any(map(trial_copies.has_lazy_dict, kinds)):
             found.inspected = (made := again.fingerprint()).digest()

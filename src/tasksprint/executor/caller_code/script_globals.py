@@ -16,10 +16,7 @@ from msgspec import Struct
 from tasksprint.executor.caller_code import named_nans
 from tasksprint.executor.caller_code.global_versions import DELETED, GlobalVersions
 from tasksprint.executor.caller_code.global_warnings import GlobalWarnings
-from tasksprint.executor.caller_code.imported_globals import (
-    SourceEntry,
-    taken_with_classes,
-)
+from tasksprint.executor.caller_code.imported_globals import SourceEntry, taken_with_classes
 from tasksprint.executor.caller_code.lenders import HELD
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.sent_globals import Checked, Global
