@@ -1,11 +1,14 @@
 """Fingerprints agree for equal values, whatever their pickles, and differ for different values."""
 
 import itertools
+import marshal
 import os
 import pickle
+import random
 import subprocess
 import sys
 import threading
+import weakref
 from collections import Counter, OrderedDict, deque
 from dataclasses import dataclass, field
 from datetime import date
@@ -16,6 +19,7 @@ import pytest
 from xxhash import xxh3_64
 
 from tasksprint.worker.actors import fingerprints
+from tasksprint.worker.pickling import unsendable
 
 
 @dataclass
@@ -165,3 +169,47 @@ def test_an_iterator_that_has_advanced_has_another_exact_digest(make):
     before = fingerprints.ExactTraversal().digest(numbers := make(), 0)
     next(numbers)
     assert fingerprints.ExactTraversal().digest(numbers, 0) != before
+
+
+def plain_digest(value, depth, known):
+    """Return the digest of nested lists, reusing only what has been computed at the same depth."""
+    if type(value) is int:
+        return xxh3_64(hex(value).encode()).digest()
+    if (id(value), depth) not in known:
+        parts = (plain_digest(it, depth + 1, known) for it in value) if value else [marshal.dumps([], 2)]
+        known[id(value), depth] = xxh3_64(b"list" + b"".join(parts if depth < fingerprints.DEPTH_MAX else ()))
+    return known[id(value), depth].digest()
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_shared_part_has_the_digest_that_its_depth_gives_it(seed):
+    """Fingerprints are stored, so reusing the digest of a part must not change them."""
+    draw, lists = random.Random(seed), [[]]
+    for number in range(2 * fingerprints.DEPTH_MAX):
+        lists.append(draw.sample([number, lists[-1], draw.choice(lists)], 3))
+    for holder in draw.sample(lists[1:], seed % 3):
+        holder.append(draw.choice(lists))
+    root = draw.sample(lists, 30)
+    found = xxh3_64()
+    fingerprints.add(found, root)
+    assert found.digest() == xxh3_64(plain_digest(root, 0, {})).digest()
+
+
+def test_what_a_cycle_holds_is_not_read_again_in_each_round():
+    reads = []
+
+    class Leaf:
+        def __reduce_ex__(self, protocol):
+            reads.append(self)
+            return Leaf, ()
+
+    fingerprints.ExactTraversal().digest(cycle(Leaf()), 0)
+    assert 1 <= len(reads) <= 5  # The last rounds are cut short by the limit.
+
+
+def test_the_placeholders_in_a_weak_dictionary_are_not_used(monkeypatch):
+    uses, weak = [], weakref.WeakValueDictionary()
+    monkeypatch.setattr(unsendable, "_original", lambda *arguments: uses.append(arguments))
+    weak.data["key"] = unsendable.Unsendable("a reference cannot be pickled")
+    fingerprints.ExactTraversal().digest(weak, 0)
+    assert uses == []

@@ -20,7 +20,7 @@ from typing import Any
 
 from xxhash import xxh3_64
 
-from tasksprint.worker.pickling import by_value, copy_check, transient
+from tasksprint.worker.pickling import by_value, copy_check, layout, transient
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 50  # Values that are nested more deeply are compared by type only.
@@ -48,8 +48,10 @@ class _Traversal:
     """
 
     def __init__(self) -> None:
-        # By `id` and depth, each object that has been traversed and its digest. Keeping the object reserves its `id`.
-        self._known: dict[tuple[int, int], tuple[Any, bytes]] = {}
+        # Each object that has been traversed, its digest, and the number of levels below it. Keeping the object
+        # reserves its `id`, which is the key. If DEPTH_MAX has cut the traversal short, the key also has the depth.
+        self._known: dict[int | tuple[int, int], tuple[Any, bytes, int]] = {}
+        self._deepest = 0  # The greatest depth so far in the object that is being traversed.
 
     def digest(self, value: Any, depth: int) -> bytes:
         kind = type(value)
@@ -57,16 +59,24 @@ class _Traversal:
             return xxh3_64(repr(value).encode()).digest()
         if kind is int:
             return xxh3_64(hex(value).encode()).digest()
-        key = id(value), depth
-        if key not in self._known:
-            found = xxh3_64(kind.__qualname__.encode())
-            try:
-                for part in self._parts(value, depth + 1) if depth < DEPTH_MAX else ():
-                    found.update(part)
-            except Exception:
-                found = xxh3_64(kind.__qualname__.encode())
-            self._known[key] = value, found.digest()
-        return self._known[key][1]
+        known = self._known.get(id(value))
+        if known is None or depth + known[2] >= DEPTH_MAX:
+            known = self._known.get((id(value), depth)) or self._traverse(value, depth)
+        self._deepest = max(self._deepest, depth + known[2])
+        return known[1]
+
+    def _traverse(self, value: Any, depth: int) -> tuple[Any, bytes, int]:
+        name, before, self._deepest = type(value).__qualname__.encode(), self._deepest, depth
+        found = xxh3_64(name)
+        try:
+            for part in self._parts(value, depth + 1) if depth < DEPTH_MAX else ():
+                found.update(part)
+        except Exception:
+            found = xxh3_64(name)
+        known = value, found.digest(), self._deepest - depth
+        self._known[id(value) if self._deepest < DEPTH_MAX else (id(value), depth)] = known
+        self._deepest = before
+        return known
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         """Return the buffers that stand for the contents of the value."""
@@ -135,7 +145,8 @@ class ExactTraversal(_Traversal):
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         kind: type = type(value)
-        if kind is Unsendable:  # Asking it for its class would count as a use, and might import the script.
+        # Reading a placeholder would count as a use, and might import the script.
+        if kind is Unsendable or (kind in layout.WEAK_DICTS and layout.has_placeholders(value)):
             return []
         if isinstance(value, threading.local):
             return [self.digest(_state_in(value), depth)]

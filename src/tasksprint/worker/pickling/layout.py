@@ -236,7 +236,7 @@ def fields_of(value: Any) -> dict[Step, Any]:
     """Return the attributes and items of an object, without running any code of its class."""
     if has_only_attributes(kind := type(value)):
         return dict(own_dict(value))
-    if kind in WEAK_DICTS and _has_placeholders(value):
+    if kind in WEAK_DICTS and has_placeholders(value):
         return {}
     if kind is WeakValueDictionary:
         return {(key,): each for key, each in value.items() if is_atom(key)}
@@ -277,7 +277,7 @@ def fields_of(value: Any) -> dict[Step, Any]:
     return found
 
 
-def _has_placeholders(weak: Any) -> bool:
+def has_placeholders(weak: Any) -> bool:
     """Return whether a weak dictionary is a copy that lacks its references. Reading it would import the script."""
     data = vars(weak).get("data", {}).copy()
     return not all(issubclass(type(it), ref) for it in (data if type(weak) is WeakKeyDictionary else data.values()))
