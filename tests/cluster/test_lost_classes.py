@@ -44,7 +44,12 @@ def test_a_warning_names_a_lost_setting(tmp_path, arguments, lines, call, path):
 
 
 def test_a_plain_registry_works_as_in_release_0_4(tmp_path):
-    assert run(tmp_path, "", "LENGTH.to('km')", "(LENGTH + extra).to(units.cm)") == (True, "")
+    assert run(tmp_path, "", "LENGTH.to('km')", "(LENGTH + extra).to('cm')") == (True, "")
+
+
+def test_so_does_a_call_that_also_uses_the_registry(tmp_path):
+    is_right, errors = run(tmp_path, "", "", "(LENGTH + extra).to(units.cm)")
+    assert (is_right, errors.removeprefix("imported\n")) == (True, "")  # In some versions, no copy of it loads.
 
 
 def test_a_quantity_of_a_module_keeps_its_registry(tmp_path):
