@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from tasksprint.api.errors import JobCancelled, JobFailed
 from tasksprint.api.jobs.definition import FILE_APPS, app_module
