@@ -168,7 +168,7 @@ class GlobalVersions:
             subject.covered = self._covered
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
-            raise OverflowError("it is too large, or refers to a future or to uploaded data")
+            raise OverflowError(f"the optional global {name!r} is too large, or refers to a future or to uploaded data")
         digest = made.digest()
         # Only the inspection has changed the pickle. Release 0.4 puts the new digest into the keys of later calls.
         if known and digest == known.inspected and digest != known.digest:

@@ -42,12 +42,12 @@ def _gets_other_class(value: Any) -> bool:
 
 @layout.once_per_class
 def _first_setting(kind: type) -> str:
-    """Return the path to where an object that a class holds differs from one that is made without arguments, or ""."""
+    """Compare each object that a class holds with a new one, and return the path to the first difference, or ""."""
     from tasksprint.worker.pickling.copy_check import lost_state
 
     for name, held in vars(kind).items():
         if _is_of_library(type(held)) and not hasattr(type(held), "__get__"):
-            lost = [""]  # If it needs arguments, all of it counts as a setting.
+            lost = [""]  # If its constructor needs arguments, the whole object counts as a difference.
             with suppress(Exception):
                 lost = lost_state(held, type(held)(), budget=trial_copies.COMPARED_OBJECTS)
             if lost:

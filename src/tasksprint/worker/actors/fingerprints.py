@@ -59,14 +59,15 @@ class _Traversal:
             return xxh3_64(repr(value).encode()).digest()
         if kind is int:
             return xxh3_64(hex(value).encode()).digest()
-        known = self._known.get(id(value))
-        if known is None or depth + known[2] >= DEPTH_MAX:
-            known = self._known.get((id(value), depth)) or self._traverse(value, depth)
-        self._deepest = max(self._deepest, depth + known[2])
-        return known[1]
+        _, digest, height = self._known.get(id(value), (value, b"", DEPTH_MAX))
+        if depth + height >= DEPTH_MAX:  # It has no complete digest, or the limit would cut it short at this depth.
+            _, digest, height = self._known.get((id(value), depth)) or self._traverse(value, depth)
+        self._deepest = max(self._deepest, depth + height)
+        return digest
 
     def _traverse(self, value: Any, depth: int) -> tuple[Any, bytes, int]:
-        name, before, self._deepest = type(value).__qualname__.encode(), self._deepest, depth
+        before, self._deepest = self._deepest, depth
+        name = type(value).__qualname__.encode()
         found = xxh3_64(name)
         try:
             for part in self._parts(value, depth + 1) if depth < DEPTH_MAX else ():
