@@ -3,9 +3,12 @@
 import gzip
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
+from pathlib import PurePath
 
 import pytest
 
+from tasksprint.sim.user_scripts.failures import failure
 from tasksprint.sim.user_scripts.outputs import STDOUT, Ignored, Kind, Outputs, Reference, content_of
 from tasksprint.sim.user_scripts.trial import read_changes
 
@@ -47,6 +50,58 @@ def test_files_with_a_time_in_their_names_are_compared_by_content():
     assert reference.differences(printed("", Jan_2=b"b", Jan_3=b"a")) == []
     found = reference.differences(printed("", Jan_2=b"a", Jan_3=b"c"))
     assert [difference.summary for difference in found] == ["Jan_2 is different"]
+
+
+def test_only_the_files_whose_names_calls_make_up_are_matched_by_content():
+    first = printed("", ab=b"a", cd=b"b", best_3=b"c")
+    reference = Reference(first, first, printed("", ef=b"a", gh=b"b", best_3=b"c"))
+    assert reference.differences(printed("", ij=b"b", kl=b"a", best_3=b"c")) == []
+    found = reference.differences(printed("", ij=b"b", kl=b"a", mn=b"a", best_4=b"c"))
+    expected = ["best_3 is not written", "mn is written unexpectedly", "best_4 is written unexpectedly"]
+    assert [difference.summary for difference in found] == expected
+
+
+def test_what_differs_even_with_the_same_clock_is_reported_unless_it_is_the_scripts_pid_or_an_archive():
+    def run(pid, answer, took=1):
+        files = {"zip": content_of(b"PK\3\4\0%d" % pid), "npy": content_of(b"\0%d" % answer)}
+        return replace(printed(f"process {pid} took {took} s\nanswer {answer}", **files), pid=pid)
+
+    reference = Reference(run(100, 7), run(200, 8, took=62))
+    assert "the * in 'process * took * s'" in reference.ignored[0]
+    assert reference.unrepeatable(run(300, 7)) == []
+    found = reference.unrepeatable(run(300, 9))
+    assert [(each.output, each.details[1:]) for each in found] == [(STDOUT, ("line 2 is  'answer 9'",)), ("npy", ())]
+
+
+TRACEBACKS = """Traceback (most recent call last):
+  File "/app/a.py", line 2, in work
+    cache[key]
+KeyError: 1
+
+During handling of the above exception, another exception occurred:
+
+Traceback (most recent call last):
+  File "/app/a.py", line 4, in work
+    check(key)
+  File "/app/env/site-packages/b.py", line 1, in check
+ValueError: wrong
+  in two lines
+
+The above exception was the direct cause of the following exception:
+
+Traceback (most recent call last):
+  File "/app/a.py", line 9, in <module>
+    future.result()
+ValueError: wrong
+  in two lines
+"""
+
+
+def test_a_failure_is_shown_with_the_users_line_that_raised_it():
+    expected = ('File "/app/a.py", line 4, in work', "  check(key)", "ValueError: wrong", "  in two lines")
+    assert failure(TRACEBACKS, PurePath("/app")) == expected
+    assert failure("working\ngiving up\n", PurePath("/app")) == ("giving up",)
+    assert failure("", PurePath("/app")) == ()
 
 
 def test_a_reference_knows_whether_it_compares_anything():

@@ -80,7 +80,7 @@ def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path
     found = sim(tmp_path / "script.py", "--from-seed", 2, "--seeds", 4, "--", "--own-option")
     assert found.returncode == 0, found.stdout + found.stderr
     assert "3 lines printed, 4 files written, 1 deleted" in found.stdout
-    assert "the same in 4 runs" in found.stdout
+    assert "without what was not compared, was the same in 4 runs" in found.stdout
     assert "worker machine crash" in found.stdout
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
 
@@ -180,6 +180,41 @@ def test_a_script_without_any_output_does_not_pass(tmp_path):
     (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(abs, 1).result()")
     found = sim(tmp_path / "script.py", "--from-seed", 0)
     assert (found.returncode, "no output that can be compared" in found.stderr) == (2, True)
+
+
+def with_calls(folder, body):
+    (folder / "script.py").write_text(f"""
+import os, time, uuid, tasksprint
+def work(number):
+    {body}
+with tasksprint.Executor() as executor:
+    print("result", list(executor.map(work, range(8))))
+""")
+    return folder / "script.py"
+
+
+@pytest.mark.integration
+def test_a_result_that_depends_on_a_workers_process_id_does_not_pass(tmp_path):
+    found = sim(with_calls(tmp_path, "return os.getpid() * number"), "--seeds", 1)
+    assert (found.returncode, "even without faults" in found.stderr) == (1, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["time.time_ns()", "uuid.uuid4()"])
+def test_new_names_of_files_are_no_difference_until_a_call_is_repeated(tmp_path, name):
+    script = with_calls(tmp_path, f"with open(f'{{number}}-{{{name}}}', 'w') as file: print(number, file=file)")
+    found = sim(script, "--seeds", 3)
+    assert (found.returncode, "no fault was tried" in found.stdout, "the same" in found.stdout) == (0, True, False)
+    found = sim(script, "--from-seed", 3, "--seeds", 7).stdout
+    assert ("is written unexpectedly" in found, "is not written" in found) == (True, False)
+
+
+@pytest.mark.slow
+def test_a_failed_run_shows_the_line_of_the_call_and_no_warning(tmp_path):
+    found = sim(with_calls(tmp_path, "os.mkdir(str(number))"), "--from-seed", 3, "--seeds", 7).stdout
+    details = [line.strip() for line in found.splitlines() if line.startswith("    ")]
+    assert details[:2] == [f'File "{tmp_path.resolve()}/script.py", line 4, in work', "os.mkdir(str(number))"]
+    assert [line.partition(":")[0] for line in details[2:]] == ["FileExistsError"]
 
 
 @pytest.mark.slow

@@ -75,7 +75,7 @@ def simulate_script(
                 "outside that directory, such as on other files, databases or services, are real and will be repeated.",
                 err=True,
             )
-            run_undisturbed(trial)
+            run_undisturbed(trial, path.name)
             run_seeds(trial, options, range(from_seed or 0, (from_seed or 0) + count), deadline_s, trace=trace)
     except (TooLarge, CannotTest) as error:
         raise Failure(str(error), 2) from None
@@ -124,11 +124,12 @@ def notices_if_slow(what: str) -> Iterator[None]:
         thread.join()
 
 
-def run_undisturbed(trial: Trial) -> None:
+def run_undisturbed(trial: Trial, script: str) -> None:
+    from tasksprint.sim.user_scripts.advice import UNREPEATABLE, how_to_ignore
     from tasksprint.sim.user_scripts.outputs import STDOUT
 
     with notices_if_slow("without faults"):
-        trial.run_undisturbed()
+        differences = trial.run_undisturbed()
     contents = trial.reference.outputs.contents
     printed = contents[STDOUT]
     output = counted(len(printed), "line") if isinstance(printed, tuple) else "binary data"
@@ -137,8 +138,12 @@ def run_undisturbed(trial: Trial) -> None:
         f"without faults: {counted(trial.extent.tasks, 'task')}, {output} printed, "
         f"{counted(len(contents) - 1 - deleted, 'file')} written{f', {deleted} deleted' if deleted else ''}"
     )
+    if differences:
+        print_summaries("without faults again", differences)
+        print_advice(UNREPEATABLE, *how_to_ignore(differences[0]))
+        raise Failure(f"the output of {script} differs from run to run, even without faults")
     for name in trial.reference.ignored:
-        click.echo(f"not compared: {name}, because of the script's own clock or process ids")
+        click.echo(f"not compared: {name}, because of the script's own clock or process id")
 
 
 def run_seeds(trial: Trial, options: JobOptions, seeds: range, deadline_s: float, *, trace: bool) -> None:
@@ -170,8 +175,15 @@ def run_seeds(trial: Trial, options: JobOptions, seeds: range, deadline_s: float
             "print its result, or write it to a file in its directory",
             2,
         )
+    if not (repeated or any(counters[name] for name in FAULTS)):
+        click.echo(
+            f"no fault was tried: random delays alone made no difference in {counted(count, 'run')}. "
+            f"To test faults, use --seeds {count + SEEDS_MIN} or more"
+        )
+        return
+    what = "the rest of the output, without what was not compared," if trial.reference.ignored else "the output"
     click.echo(
-        f"the output was the same in {counted(count, 'run')}, with {describe_faults(counters)}; "
+        f"{what} was the same in {counted(count, 'run')}, with {describe_faults(counters)}; "
         f"{counted(repeated, 'task')} ran more than once"
     )
 
@@ -181,22 +193,30 @@ def print_differences(run: Run, similar: list[Difference], options: JobOptions) 
     from tasksprint.sim.user_scripts.advice import how_to_ignore, likely_causes
 
     first = similar[0]
-    click.echo(f"\nseed {run.seed}: {first.summary}")
-    for line in first.details:
-        click.echo(f"    {line}")
-    for other in similar[1:SHOWN_DIFFERENCES]:
-        click.echo(f"  Also, {other.summary}.")
-    if rest := similar[SHOWN_DIFFERENCES:]:
-        click.echo(f"  Not shown: {counted(len(rest), 'more difference')} of this kind.")
+    print_summaries(f"seed {run.seed}", similar)
     if run.has_faults:
         click.echo(f"  This run had {describe_faults(run.counters)}.")
     else:
         click.echo("  This run had no faults. Only the duration of the calls was different.")
     if run.activity.repeated:
         click.echo(f"  These ran more than once for the same call: {', '.join(sorted(run.activity.repeated))}.")
-    for advice in (*likely_causes(first, run.activity, has_faults=run.has_faults), *how_to_ignore(first)):
-        click.echo(click.wrap_text(advice, 100, "  ", "  "))
+    print_advice(*likely_causes(first, run.activity, has_faults=run.has_faults), *how_to_ignore(first))
     click.echo(f"  To repeat this run: {replay_command(options, run.seed)}\n")
+
+
+def print_summaries(run: str, similar: list[Difference]) -> None:
+    click.echo(f"\n{run}: {similar[0].summary}")
+    for line in similar[0].details:
+        click.echo(f"    {line}")
+    for other in similar[1:SHOWN_DIFFERENCES]:
+        click.echo(f"  Also, {other.summary}.")
+    if rest := similar[SHOWN_DIFFERENCES:]:
+        click.echo(f"  Not shown: {counted(len(rest), 'more difference')} of this kind.")
+
+
+def print_advice(*paragraphs: str) -> None:
+    for paragraph in paragraphs:
+        click.echo(click.wrap_text(paragraph, 100, "  ", "  "))
 
 
 def describe_faults(counters: Counter[str]) -> str:

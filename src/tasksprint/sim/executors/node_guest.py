@@ -10,6 +10,7 @@ from typing import Any
 
 from tasksprint.sdk import __main__ as sdk
 from tasksprint.sdk import inheritance, node_loop, restarting
+from tasksprint.sim.executors.script_setup import CLOCK_ERROR_US, OTHER_NAMES
 from tasksprint.sim.lockstep import standard_library
 from tasksprint.sim.lockstep.guest import simulator
 from tasksprint.sim.lockstep.turns import turns
@@ -23,6 +24,9 @@ import tasksprint.worker.caller_code.requirements  # noqa: F401  # isort: skip
 def main(arguments: list[str], state: str | None) -> int:
     """Run a node. `state` is what the node saved before it restarted itself, as JSON text."""
     standard_library.read_in_turns(0)
+    if OTHER_NAMES in os.environ:
+        simulator.read_us = lambda: turns.read_us() + CLOCK_ERROR_US
+        standard_library.seed(os.urandom(8).hex(), OTHER_NAMES)
     patch = Patch()
     patch.wrap(node_loop, "run_task", _timed)
     patch.set(restarting, "restart", _restart)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import itertools
+import logging
 import math
 import os
 import sys
@@ -26,7 +27,7 @@ from tasksprint.executor.runtime import output_relay
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.sim.executors.relayed_loop import RelayedLoop
-from tasksprint.sim.executors.script_setup import ScriptSetup
+from tasksprint.sim.executors.script_setup import CLOCK_ERROR_US, ScriptSetup
 from tasksprint.sim.lockstep.guest import simulator
 from tasksprint.sim.lockstep.turns import turns
 from tasksprint.sim.participants.colocation import colocate
@@ -37,8 +38,6 @@ from tasksprint.transport import link, routes
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import receiver
 
-# The initial error of a wrong clock, about 400 days and 13 hours. It changes every part of a printed date.
-CLOCK_ERROR_US = 34_607_071_234_567
 RIGHT_CLOCK = ("tasksprint", "asyncio", "concurrent")  # The packages that never read a wrong clock.
 
 receiver.preload("sender")
@@ -84,6 +83,8 @@ def main(setup: ScriptSetup) -> int:
     _redirect_executors(setup, patch)
     patch.set(link, "encrypting", lambda *, dials: None)
     patch.set(routes, "is_enabled", lambda: False)
+    patch.wrap(logging.Logger, "callHandlers", _reporting_warnings)
+    simulator.send("started", os.getpid())
     colocate(World(setup.seed, about=setup.about), patch)
     turns.preemption = setup.preemption
     if setup.clock_jump_us:
@@ -105,6 +106,17 @@ def _wrong_clock(jump_us: int) -> Callable[[], int]:
         return turns.read_us() + (0 if reader.partition(".")[0] in RIGHT_CLOCK else next(errors_us))
 
     return read_us
+
+
+def _reporting_warnings(emit: Callable[..., None]) -> Callable[..., None]:
+    """Tell the simulator TaskSprint's warnings. To suppress them would change the order in which threads run."""
+
+    def report(logger: logging.Logger, record: logging.LogRecord) -> None:
+        if logger.name == "tasksprint":
+            simulator.send("warned", record.getMessage())
+        emit(logger, record)
+
+    return report
 
 
 def _refuse(what: str) -> Callable[..., Any]:
@@ -159,6 +171,8 @@ def _run(command: tuple[str, ...]) -> int:
         print(end.code, file=sys.stderr)
         return 1
     except BaseException as error:
-        traceback.print_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
+        lines = traceback.format_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
+        print(*lines, sep="", end="", file=sys.stderr)
+        simulator.send("raised", "".join(lines))
         return 1
     return 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol, cast
 
@@ -36,6 +37,8 @@ class ScriptHost(Host):
         super().__init__(cluster.world, cluster.network, "script", folder)
         self.exit_code: int | None = None
         self.stdout = self.stderr = b""
+        self.pid, self.traceback = 0, ""  # Its real process id, and the exception that has ended it.
+        self.warnings: set[str] = set()  # What TaskSprint has logged in the script.
         self.executors = 0  # The number of Executors that the script has created.
         self.entropy = ""  # The seed of the script's own random numbers. By default, it depends on the run's seed.
         self.preemption, self.clock_jump_us = 0.0, 0  # See `ScriptSetup`.
@@ -45,7 +48,10 @@ class ScriptHost(Host):
             "connection": lambda number, name, *arguments: self._relays[number].perform(name, *arguments),
             "count": self.world.counters.hit,
             "executor_opened": self._count_executor,
+            "raised": partial(setattr, self, "traceback"),
+            "started": partial(setattr, self, "pid"),
             "violation": self.world.violate,
+            "warned": self.warnings.add,
         }
         self._cluster, self._command, self._environment = cluster, tuple(command), environment
         self._guest: GuestProcess

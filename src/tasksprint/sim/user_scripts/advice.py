@@ -16,6 +16,10 @@ TIMING = (
     "The result depends on timing. Look for a result that depends on the order of `as_completed`, `wait` or "
     "callbacks, and for a call or an actor that reads the clock, or keeps state in a global."
 )
+UNREPEATABLE = (
+    "Nothing but the process ids and the world outside the script's directory differed between these two runs. Look "
+    "for a result that depends on `os.getpid()` in a call, such as a seed, or on data that an earlier run has changed."
+)
 CHECKPOINT = (
     "A call resumed from its checkpoint. Check that the checkpoint has all of the call's state, and that the call "
     "neither repeats nor skips a step after `restored`."

@@ -2,8 +2,8 @@
 
 A script may print how long it took, or the date. That depends on faults too, but it is no mistake. `Reference`
 therefore takes a second run without faults in which only the script's own clock was wrong, and ignores the words that
-differ between the two. A file whose name has the time in it is matched with the other run's file of the same form.
-This module does no I/O.
+differ between the two. Process ids differ too, so `Reference.unrepeatable` checks that the clock is the only cause.
+A file whose name differs between runs without faults is matched by its content. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ import enum
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import zip_longest
@@ -31,16 +32,25 @@ CALENDAR_WORDS = (
     "PM",
 )
 TIME_PART = re.compile("|".join((r"\d+", *CALENDAR_WORDS)))  # A part of a file's name that may come from the clock.
+REAL_TIME = r"\d\d:\d\d:\d\d"  # Compiled code, such as SQLite, reads the real clock.
 # The lines of a text, the digest of other content, or None for a deleted file.
 Content = tuple[str, ...] | bytes | None
 
 
+class Archive(bytes):
+    """The digest of a zip or tar file, which has the real times at which its files were written."""
+
+
+def marked(digest: bytes, data: bytes) -> bytes:
+    """Return the digest of a file that starts with `data`, as an `Archive` if it is one."""
+    return Archive(digest) if data.startswith(b"PK\3\4") or data[257:262] == b"ustar" else digest
+
+
 def content_of(data: bytes) -> Content:
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        return hashlib.sha256(data).digest()
-    return hashlib.sha256(data).digest() if "\0" in text else tuple(text.removesuffix("\n").split("\n") if text else ())
+    with suppress(UnicodeDecodeError):
+        if "\0" not in (text := data.decode()):
+            return tuple(text.removesuffix("\n").split("\n") if text else ())
+    return marked(hashlib.sha256(data).digest(), data)
 
 
 @dataclass(frozen=True)
@@ -50,6 +60,8 @@ class Outputs:
     exit_code: int | None  # None if the script has not ended.
     errors: str  # The script's stderr, or why it has not ended. It is not compared.
     contents: Mapping[str, Content]  # The content of STDOUT and of each file, by a name such as "the file a.txt".
+    failure: tuple[str, ...] = ()  # If the script has failed, its exception and the line that raised it.
+    pid: int = 0
 
 
 @dataclass(frozen=True)
@@ -91,13 +103,14 @@ class Difference:
 class Reference:
     """The outputs of a run without faults, except for the parts that depend on the script's own clock."""
 
-    def __init__(self, outputs: Outputs, with_wrong_clock: Outputs) -> None:
+    def __init__(self, outputs: Outputs, with_wrong_clock: Outputs, with_other_names: Outputs | None = None) -> None:
+        """In the run `with_other_names`, the calls had another clock and other entropy. Only its names count."""
         self.outputs = outputs
         self.ignored: list[str] = []  # The outputs that are not compared, or not completely.
         self._masks: dict[str, _Mask] = {}
         self._unstable: set[str] = set()
         self._fixed_names = outputs.contents.keys() & with_wrong_clock.contents.keys()
-        self._timed_names = _by_form(outputs.contents.keys() - self._fixed_names)
+        self._fixed_names &= (with_other_names or outputs).contents.keys()
         others = self._renamed(with_wrong_clock.contents)
         self._has_unstable_names = outputs.contents.keys() != others.keys()
         for name, one in outputs.contents.items():
@@ -106,7 +119,7 @@ class Reference:
                 continue
             if isinstance(one, tuple) and isinstance(other, tuple) and len(one) == len(other):
                 self._masks[name] = _Mask(one, other)
-                self.ignored.append(f"parts of {name}")
+                self.ignored.append(f"parts of {name}{self._masks[name].example(one)}")
             else:
                 self._unstable.add(name)
                 self.ignored.append(name)
@@ -123,21 +136,33 @@ class Reference:
         return False
 
     def _renamed(self, found: Mapping[str, Content]) -> dict[str, Content]:
-        """Give each file with a time in its name the name that it has in the reference run."""
-        renamed = dict(found)
-        for form, names in _by_form(found.keys() - self._fixed_names).items():
-            free = list(self._timed_names.get(form, ()))
-            if len(free) != len(names):
-                continue
-            rest = [renamed.pop(name) for name in names]
-            # Equal contents are paired first, because the files may have been written in another order.
-            for name in list(free):
-                if (content := self.outputs.contents[name]) in rest:
-                    renamed[name] = content
-                    rest.remove(content)
-                    free.remove(name)
-            renamed.update(zip(free, rest, strict=True))
-        return renamed
+        """Give each file whose name changes from run to run the name that it has in the reference run."""
+        renamed = {name: found[name] for name in found if name in self._fixed_names}
+        free, rest = (
+            {name: each[name] for name in sorted(each.keys() - self._fixed_names, key=lambda name: (len(name), name))}
+            for each in (self.outputs.contents, found)
+        )
+        for feature in (*BY_CONTENT, _form):
+            ours, theirs = _grouped(free, feature), _grouped(rest, feature)
+            for key, names in theirs.items():
+                if feature is not _form or len(names) == len(ours.get(key, ())):
+                    for own, name in zip(ours.get(key, ()), names, strict=False):
+                        renamed[own] = rest.pop(name)
+                        del free[own]
+        return renamed | {f"{name} (a second time)" if name in renamed else name: rest[name] for name in rest}
+
+    def unrepeatable(self, again: Outputs) -> list[Difference]:
+        """Return how the ignored outputs differ in a run with the same clock, except in the script's own process id."""
+        own = re.compile(rf"(?<!\d)({self.outputs.pid}|{again.pid}|{REAL_TIME})(?!\d)")
+        found, others = list[Difference](), self._renamed(again.contents)
+        for name in (name for name in (*self._masks, *sorted(self._unstable)) if name in others):
+            one, other = self.outputs.contents[name], others[name]
+            if isinstance(one, tuple) and isinstance(other, tuple):
+                one, other = (tuple(own.sub("*", line) for line in lines) for lines in (one, other))
+                found += _text_differences(name, one, other, _Mask((), ()))
+            elif one != other and not isinstance(one, Archive):
+                found.append(Difference(Kind.CONTENT, f"{name} is different", output=name))
+        return found
 
     def differences(self, found: Outputs) -> list[Difference]:
         """Return how a run differs. If the script has failed, its incomplete output is not listed."""
@@ -145,7 +170,7 @@ class Reference:
             return [Difference(Kind.HANGS, "the script does not end", tuple(found.errors.splitlines()))]
         if found.exit_code != self.outputs.exit_code:
             summary = f"the script exits with status {found.exit_code} instead of {self.outputs.exit_code}"
-            return [Difference(Kind.EXIT, summary, last_error(found.errors))]
+            return [Difference(Kind.EXIT, summary, found.failure)]
         return list(self._content_differences(self._renamed(found.contents)))
 
     def _content_differences(self, found: Mapping[str, Content]) -> Iterator[Difference]:
@@ -165,19 +190,25 @@ class Reference:
             yield Difference(kind, f"{name} is {change} unexpectedly", output=name)
 
 
-def _by_form(names: Iterable[str]) -> dict[str, list[str]]:
-    """Group the names that differ only in numbers and in the names of months and days."""
-    groups: dict[str, list[str]] = {}
-    for name in sorted(names, key=lambda name: (len(name), name)):
-        groups.setdefault(TIME_PART.sub("*", name), []).append(name)
+def _form(name: str, content: Content) -> object:
+    """Return the same for all names that differ only in numbers and in the names of months and days."""
+    return TIME_PART.sub("*", name)
+
+
+Feature = Callable[[str, Content], object]
+# What two files must have in common to be matched, with the best match first.
+BY_CONTENT: tuple[Feature, ...] = (
+    lambda name, content: (name, content),
+    lambda name, content: (_form(name, content), content),
+    lambda name, content: content,
+)
+
+
+def _grouped(files: Mapping[str, Content], feature: Feature) -> dict[object, list[str]]:
+    groups: dict[object, list[str]] = {}
+    for name, content in files.items():
+        groups.setdefault(feature(name, content), []).append(name)
     return groups
-
-
-def last_error(errors: str) -> tuple[str, ...]:
-    """Return the last exception of a traceback, or else the last line."""
-    lines = errors.strip().splitlines()
-    frames = [index for index, line in enumerate(lines) if line.startswith("  ")]
-    return tuple(lines[frames[-1] + 1 :] if frames else lines[-1:])[:5]
 
 
 class _Mask:
@@ -199,6 +230,13 @@ class _Mask:
 
     def hides_all(self, lines: tuple[str, ...]) -> bool:
         return len(self._whole_lines) == len(lines)
+
+    def example(self, lines: tuple[str, ...]) -> str:
+        """Show the user the first line with hidden words, in case they are the script's answer."""
+        line, masked = next(
+            (pair for pair in zip(lines, self.apply(lines), strict=True) if pair[0] != pair[1]), ("", "")
+        )
+        return f", such as {_shown(line) if masked == '*' else f'the * in {_shown(masked)}'}" if line else ""
 
     def apply(self, lines: tuple[str, ...]) -> list[str]:
         return ["*" if index in self._whole_lines else self._masked(line) for index, line in enumerate(lines)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import os
+import re
 import sqlite3
 import tempfile
 import zlib
@@ -16,9 +17,11 @@ from io import BufferedIOBase
 from pathlib import Path
 
 from tasksprint.limits import MIB
+from tasksprint.sim.executors.script_setup import OTHER_NAMES
 from tasksprint.sim.runtime.world import Violation, World
 from tasksprint.sim.scenarios.user_script import Activity, Extent, Script, UserScriptCluster
 from tasksprint.sim.user_scripts.advice import simulator_limits
+from tasksprint.sim.user_scripts.failures import failure, last_error
 from tasksprint.sim.user_scripts.folder_copy import FolderCopy
 from tasksprint.sim.user_scripts.outputs import (
     STDOUT,
@@ -28,7 +31,7 @@ from tasksprint.sim.user_scripts.outputs import (
     Outputs,
     Reference,
     content_of,
-    last_error,
+    marked,
 )
 from tasksprint.sim.user_scripts.source import slow_imports
 
@@ -66,8 +69,8 @@ class Trial:
         self.reference: Reference
         self.extent: Extent
 
-    def run_undisturbed(self) -> None:
-        """Find out what the script produces without faults. Raises CannotTest."""
+    def run_undisturbed(self) -> list[Difference]:
+        """Find out what the script produces without faults, and return what differs even so. Raises CannotTest."""
         cluster, outputs = self._run(World(0), None, has_faults=False)
         if outputs.exit_code != 0:
             end = "does not end" if outputs.exit_code is None else f"exits with status {outputs.exit_code}"
@@ -77,7 +80,17 @@ class Trial:
             raise CannotTest("the script has not created an Executor, so there is nothing to test")
         self.extent = Extent(len(cluster.runs), cluster.world.now_us - cluster.began_us, cluster.longest_us)
         others = (self._run(World(0), None, has_faults=False, clock_jump_us=jump)[1] for jump in CLOCK_JUMPS_US)
-        self.reference = Reference(outputs, next((other for other in others if other.exit_code == 0), outputs))
+        with_wrong_clock = next((other for other in others if other.exit_code == 0), outputs)
+        self.reference = Reference(
+            outputs, with_wrong_clock, self._again({OTHER_NAMES: "1"}) if len(outputs.contents) > 1 else None
+        )
+        again = self._again({}) if self.reference.ignored else None
+        return self.reference.unrepeatable(again) if again else []
+
+    def _again(self, variables: Mapping[str, str]) -> Outputs | None:
+        """Repeat the first run with further variables for the nodes. Return None if the script fails."""
+        outputs = self._run(World(0), None, has_faults=False, variables=variables)[1]
+        return outputs if outputs.exit_code == 0 else None
 
     def run(self, seed: int, *, trace: bool = False) -> Run:
         world = World(seed, trace=trace)
@@ -86,10 +99,17 @@ class Trial:
         return Run(seed, has_faults(seed), differences, world.counters, cluster.activity(), world.lines or [])
 
     def _run(
-        self, world: World, extent: Extent | None, *, has_faults: bool, clock_jump_us: int = 0
+        self,
+        world: World,
+        extent: Extent | None,
+        *,
+        has_faults: bool,
+        clock_jump_us: int = 0,
+        variables: Mapping[str, str] | None = None,
     ) -> tuple[UserScriptCluster, Outputs]:
         self._copy.renew()
         cluster = UserScriptCluster(world, self._script, extent, has_faults=has_faults, clock_jump_us=clock_jump_us)
+        cluster.node_environment = {**cluster.node_environment, **(variables or {})}
         try:
             cluster.run()
         except Violation as violation:
@@ -106,9 +126,14 @@ class Trial:
         changes = {name: path for name, path in self._copy.changes().items() if not self._ignored.has_file(name)}
         files = read_changes(self._copy.path, changes, plain)
         contents = {STDOUT: content_of(plain(script.stdout))} | {f"the file {name}": files[name] for name in files}
-        contents = {name: self._ignored.without_lines(content) for name, content in contents.items()}
+        # TaskSprint's warnings are about the simulator's own faults. A script may log them to any of its outputs.
+        warnings = [re.escape(line) for each in script.warnings for line in each.splitlines() if line.strip()]
+        ignored = Ignored(lines=(*self._ignored.lines, *warnings))
+        contents = {name: ignored.without_lines(content) for name, content in contents.items()}
         errors = plain(cluster.stall.encode() or script.stderr).decode(errors="replace")
-        return cluster, Outputs(script.exit_code, errors, contents)
+        own = "\n".join(line for line in errors.splitlines() if not any(re.search(each, line) for each in warnings))
+        raised = plain(script.traceback.encode(errors="replace")).decode() or own
+        return cluster, Outputs(script.exit_code, errors, contents, failure(raised, self._copy.original), script.pid)
 
 
 @contextmanager
@@ -177,9 +202,9 @@ def _content(file: BufferedIOBase, plain: Callable[[bytes], bytes]) -> Content:
     if len(data) <= TEXT_BYTES:
         return content_of(plain(data))
     digest = hashlib.sha256(data)
-    while data := file.read(MIB):
-        digest.update(data)
-    return digest.digest()
+    while more := file.read(MIB):
+        digest.update(more)
+    return marked(digest.digest(), data)
 
 
 def _rows(database: sqlite3.Connection) -> Iterator[str]:
