@@ -49,6 +49,7 @@ TABLE = [
     ("apps.calls.dask_task", "tasksprint.worker.integrations.dask_task", "Deferred NotShared Runner concrete"),
     ("apps.calls.exceptions", "tasksprint.worker.pickling.exceptions", "Unpicklable create restore restore_reduced"),
     ("apps.calls.given", "tasksprint.worker.pickling.given", "InputFailed mapped memmap_view read_only result shared"),
+    ("worker.pickling.given", "tasksprint.worker.pickling.given", "raw"),
     ("apps.calls.given", "tasksprint.worker.pickling.legacy", "cached module_globals rebuilt"),
     ("apps.calls.inner", "tasksprint.worker.inner", "Inner MoveToCluster Elsewhere=MoveToCluster _itself"),
     ("apps.calls.joblib_batch", "tasksprint.worker.integrations.joblib_batch", "InPlaceBackend run"),

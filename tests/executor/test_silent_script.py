@@ -5,17 +5,21 @@ from types import SimpleNamespace
 import pytest
 
 from tasksprint.executor.actors import remote
+from tasksprint.submitter.caller_job import GRACE_S
 from tasksprint.worker.actors import mailbox
 
 
-@pytest.mark.parametrize(("grace", "limit_s"), [(None, remote.SILENCE_S), (b"5.0", remote.SILENCE_S), (b"600.0", 600)])
+@pytest.mark.parametrize(
+    ("grace", "limit_s"), [(None, remote.SILENCE_S), (b"5.0", remote.SILENCE_S), (b"900.0", 900), ("unseen", GRACE_S)]
+)
 def test_a_call_waits_for_the_grace_time_of_its_script(tmp_path, monkeypatch, grace, limit_s):
     clock = SimpleNamespace(monotonic=lambda: 0)
     monkeypatch.setattr(remote, "time", clock)
     monkeypatch.setattr(mailbox, "folder_of", lambda work: tmp_path)
     monkeypatch.setattr(remote, "given", SimpleNamespace(work=None))
-    (tmp_path / mailbox.PRESENCE).write_bytes(b"mark")
-    if grace is not None:
+    if grace != "unseen":
+        (tmp_path / mailbox.PRESENCE).write_bytes(b"mark")
+    if isinstance(grace, bytes):
         (tmp_path / remote.GRACE).write_bytes(grace)
     silence = remote._Silence()
     for now_s in (0, limit_s - 1, limit_s + 1):

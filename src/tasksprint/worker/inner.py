@@ -78,7 +78,7 @@ class InnerCalls:
         self._spreads, self._began_s = spreads, began_s
         self._seed = given.work.seed
         self.sender = self._seed  # What identifies the running call to the actors that it calls.
-        self.at_end: Callable[[], None] | None = None  # What `complete` must do last, once.
+        self.at_end: Callable[[Any], None] | None = None  # What `complete` must do last, once.
         self._spent_s = 0.0  # The time spent in nested calls. Restarting the outer call does not repeat this work.
         self._pending: dict[int, Inner] = {}
         self._outcomes: dict[int, Outcome] = {}
@@ -122,8 +122,8 @@ class InnerCalls:
         self._pending.pop(number, None)
         return self._outcomes[number]
 
-    def complete(self) -> None:
-        """Run the calls whose results were never requested.
+    def complete(self, value: Any = None) -> None:
+        """Run the calls whose results were never requested. `value` is what the running call has returned.
 
         Raise `MoveToCluster` if calls must move to the cluster, even if the user's code has already caught it once.
         """
@@ -133,7 +133,7 @@ class InnerCalls:
             raise MoveToCluster
         if (at_end := self.at_end) is not None:
             self.at_end = None
-            at_end()
+            at_end(value)
 
     def copy_of(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return a copy of the function, so that its changes to globals or closures do not affect the outer call."""
@@ -200,7 +200,7 @@ def run(seed: int, inner: Inner) -> Outcome:
             if kwargs or not all(type(value) in blobs.SIMPLE for value in args):
                 args, kwargs = _copied((args, kwargs))
             outcome: Outcome = blobs.VALUE, function(*args, **kwargs)
-            given.current_calls.complete()
+            given.current_calls.complete(outcome[1])
         except MoveToCluster:
             raise
         except BaseException as error:

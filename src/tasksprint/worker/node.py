@@ -180,7 +180,7 @@ class Calls(Node):
             notices.begin_call()
             value = called(*positional, **named)
             if given.current_calls is not None:
-                given.current_calls.complete()
+                given.current_calls.complete(value)
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
             if voted:  # The replicas must agree on the result.
@@ -301,8 +301,14 @@ class Calls(Node):
             if is_out_of_space(error):  # The caller gets this exception if no other client can run the call.
                 error.add_note(advice(self._sprint.job_folder, CLIENT_SETTING))
         if kind == blobs.ERROR and self._sprint.tries < retries:
+            self._announce_retry()
             raise TaskFailed(describe_error(error)[0]) from None
         return {"value": self._piece(kind, self._pickled_error(error, durable), []), "raised": True}
+
+    def _announce_retry(self) -> None:
+        """Tell the script that a call which has called actors has raised an exception, and so may be retried."""
+        if given.sender_run is not None and not self._sprint.unfit:
+            given.sender_run.report_exception()
 
     def _pickled_error(self, error: BaseException, durable: bool) -> bytes:
         if isinstance(error, given.InputFailed):
@@ -344,7 +350,7 @@ class Calls(Node):
             given.begin(self._sprint, spreads, ())
             value = called(*positional) if self._invoke is None else self._invoke(called, *positional)
             if given.current_calls is not None:
-                given.current_calls.complete()
+                given.current_calls.complete(value)
             if os.getpid() != self._process:
                 os._exit(0)
             if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
@@ -363,6 +369,7 @@ class Calls(Node):
                 return ranges.ALONE, b"", []
             if given.handover is not None:
                 return ranges.MOVED, given.handover[2], []
+            self._announce_retry()
             explained = _explained(error)
             kind = ranges.UNFIT if self._blames_machine(explained) else blobs.ERROR
             return kind, self._pickled_error(explained, False), []

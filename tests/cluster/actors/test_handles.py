@@ -1,5 +1,6 @@
 """Calls and actors that call actors, through handles that they were given."""
 
+import asyncio
 import concurrent.futures
 import os
 import pickle
@@ -10,7 +11,10 @@ from tests.cluster.actors.classes import Counter, Node, Service, add_all, note, 
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed
+from tasksprint.executor.actors import remote
 from tasksprint.executor.actors.letters import Letters
+from tasksprint.worker.actors import mailbox
+from tasksprint.worker.pickling import given
 
 
 @pytest.fixture(scope="module")
@@ -40,6 +44,35 @@ def test_calls_share_an_actor(ex):
     ex.kill(counter)
     with pytest.raises(ActorFailed, match="has been stopped"):
         ex.submit(add_all, counter, [1]).result()
+
+
+def test_a_method_is_a_function_and_its_future_is_awaitable(ex):
+    class Front:
+        async def add(self, method):
+            return await method(1)
+
+    async def add_in_script():
+        with pytest.raises(TypeError, match="wrap_future"):
+            await asyncio.wait([counter.get()])
+        return await asyncio.gather(counter.add(1), counter.add(1))
+
+    counter = ex.actor(Counter)
+    assert ex.actor(Front).add(counter.add).result() == 1
+    assert asyncio.run(add_in_script()) == [2, 3]
+    assert sorted(ex.map(counter.add, [1, 1])) == [4, 5]
+    assert isinstance(ex.submit(counter.add_and_raise, 0).exception(), KeyError)
+    with pytest.raises(AttributeError, match=r"as in actor\.add\("):
+        counter.add.remote(1)
+
+
+@pytest.mark.slow
+def test_a_call_knows_the_grace_time_once_its_first_letter_is_accepted(cluster):
+    def read_grace(counter):
+        counter.get()
+        return float((mailbox.folder_of(given.work) / remote.GRACE).read_bytes())
+
+    with cluster.executor(grace_s=900) as ex:
+        assert ex.submit(read_grace, ex.actor(Counter)).result() == 900
 
 
 @pytest.mark.slow

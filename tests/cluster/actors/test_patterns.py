@@ -122,6 +122,19 @@ def test_a_semaphore_admits_one_call_at_a_time(ex, primitives, tmp_path):
     assert results(futures) == [None] * 3
 
 
+@pytest.mark.warns
+def test_a_retry_acquires_a_semaphore_again(ex, primitives, tmp_path):
+    def work(semaphore):
+        acquired = semaphore.acquire()
+        if (tmp_path / "failed").exists():
+            return bool(wait([acquired], 0.2).done)
+        acquired.result(), (tmp_path / "failed").touch()
+        raise ConnectionError  # This try keeps the only permit.
+
+    assert not ex.options(retries=1, repeat_actor_calls=True).submit(work, primitives).result()
+    primitives.release().result()
+
+
 def test_async_calls_meet_at_a_barrier(primitives):
     assert sorted(results([primitives.meet() for _ in range(3)])) == [0, 1, 2]
 

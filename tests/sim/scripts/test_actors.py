@@ -305,3 +305,76 @@ def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(simulate):
         assert root.add(1).result() == 12
 
     simulate(script, {"answered": [kill_nodes("client-1"), kill_nodes("client-2")]}, clients=2, slots=2)
+
+
+def test_a_retry_after_an_exception_repeats_its_calls_only_on_request(simulate):
+    def script(ex):
+        def add_until_two(counter):
+            total = counter.add(1).result()
+            event(f"got {total}")
+            if total == 1:
+                raise ConnectionError
+            return total
+
+        logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(99))
+        for repeats, warnings in [(True, 0), (False, 0), (None, 1)]:
+            counter = ex.actor(Counter)
+            future = ex.options(retries=1, repeat_actor_calls=repeats).submit(add_until_two, counter)
+            assert future.result() == 2 if repeats else isinstance(future.exception(), ConnectionError)
+            assert counter.get().result() == (2 if repeats else 1)
+            assert sum("repeat_actor_calls" in each.getMessage() for each in handler.buffer) == warnings
+
+    # The retry that loses its machine gets its own recorded answer.
+    assert simulate(script, {"got 2": crash("got 2")}, slots=2).count("got 2") == 2
+
+
+def test_a_rerun_may_send_other_arguments_if_it_does_not_read_the_answer(simulate):
+    def script(ex):
+        def measure(counter):
+            now = time.time_ns()
+            counter.run(event, f"measured {now}")
+            time.sleep(1)
+            event("sent")
+            return counter.add(1).result()
+
+        assert ex.submit(measure, ex.actor(Counter)).result() == 1
+
+    events = simulate(script, {"sent": crash("sent")}, slots=2)
+    assert (events.count("sent"), sum(each.startswith("measured") for each in events)) == (2, 1)
+
+
+@pytest.mark.parametrize("is_in_constructor", [True, False])
+def test_an_actor_with_data_from_put_is_saved(simulate, is_in_constructor):
+    def script(ex, is_in_constructor):
+        import numpy
+
+        class Model(Counter):
+            def load(self, data):
+                self.data, self.views = data, [data["a"][5::2], numpy.asarray(data["b"]).T, data["a"][:3]]
+
+            def look(self):
+                arrays = [*self.data.values(), *self.views]
+                return [(type(each).__name__, each.flags.writeable, each.shape, each.sum()) for each in arrays]
+
+        class Loaded(Model):
+            def __init__(self, data):
+                super().__init__()
+                self.load(data)
+
+        data = ex.put({"a": numpy.arange(50_000.0), "b": numpy.arange(60_000).reshape(3, -1)})
+        always = ex.options(saves="always")
+        model = always.actor(Loaded, data) if is_in_constructor else always.actor(Model)
+        if not is_in_constructor:
+            model.load(data)
+        del data
+        before = model.look().result()
+        for number in (1, 2):
+            model.add(number).result()
+            assert model._ts_target._schedule.may_join == is_in_constructor  # Whether the state fits into the log.
+            event(f"answered {number}")
+            assert model.look().result() == before
+            assert ex.save(model).result() is None
+
+    faults = {"answered 1": crash("1"), "answered 2": kill_nodes("2")}
+    events = simulate(script, faults, is_in_constructor=is_in_constructor)
+    assert events == ["created", "1", "answered 1", "2", "answered 2"]

@@ -254,6 +254,8 @@ class ActorChain(Resident):
         inputs = Inputs()
         inputs.add(request.inputs, self.residents.task_without_slot)
         self.tasks.setups.add(request, self.residents.task_without_slot)
+        if not self.residents.job.settings.name:  # Otherwise the actor may outlive the only source of that data.
+            self.tasks.setups.keep_put(request)
         self.tasks.setups.torch_seeds[0] = seed
         self.tasks.setups.may_have_handles = self.residents.has_handles
         self._describe()

@@ -15,6 +15,7 @@ from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.letters import Address
 from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.actors.methods import Method
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.residents import Relayed, Residents
 from tasksprint.executor.actors.stream import StreamFeed
@@ -32,7 +33,8 @@ class Actor:
     """A handle to an object that lives in a worker process. `Executor.actor` returns it.
 
     Each method of the object is a method of the handle, which takes the same arguments and returns a future. Calling
-    the handle itself calls the object. A handle can be an argument of a call or of a method.
+    the handle itself calls the object. A handle or its method can be an argument of a call or of a method, and a
+    coroutine can await the futures.
 
     The actor is stopped when its handle is garbage collected and its calls have ended, unless it has a name or its
     handle has been pickled.
@@ -53,12 +55,7 @@ class Actor:
             raise AttributeError(name)
         definition = self._ts_target.definition
         remote.check_method(definition.kind, definition.methods, name)
-
-        def call(*args: Any, **kwargs: Any) -> Call[Any]:
-            return _call(self, name, args, kwargs)
-
-        call.__name__, call.__qualname__ = name, f"{definition.kind}.{name}"
-        return call
+        return Method(self, definition.kind, name, lambda *args, **kwargs: _call(self, name, args, kwargs))
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Call the object itself.

@@ -1,12 +1,14 @@
 """Makes each call that a call or an actor sends to an actor exactly once, however often its sender runs.
 
 The script records each letter under its sender and position (see `remote`). A sender that runs again must send the same
-letters, and gets the recorded answers. The record is in the script's memory, so it costs the coordinators nothing.
+letters, and gets the recorded answers (but see `retries`). Their arguments may differ if it does not read the answers.
+The record is in the script's memory, so it costs the coordinators nothing.
 """
 
 from __future__ import annotations
 
 import io
+import logging
 import pickle
 import sys
 from collections import deque
@@ -23,6 +25,7 @@ from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall, log
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.remote import Letter
 from tasksprint.executor.actors.resident import SentStep, Services
+from tasksprint.executor.actors.retries import OLD_CLIENT, Retries
 from tasksprint.executor.actors.suspended import BLOCKED_S
 from tasksprint.executor.futures import Call
 from tasksprint.executor.outcomes import ActorFailed, CallFailed
@@ -33,6 +36,7 @@ ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
 FORGOTTEN = "the call that sent it has run again, but the script no longer has the answer that it got the first time"
 UNKNOWN = "the handle comes from another Executor, or from an earlier script and this one has not called get_actor"
 EARLIER = "an earlier script has submitted its sender, and only that script knew whether it has been made already"
+OTHER_ARGUMENTS = "a call that is running again has called %s with other arguments, so the actor keeps the first ones"
 NO_SLOT = (
     "has callers waiting in every slot ({}), so no other call can start. If they wait for a call that has not "
     "started, give the Executor more workers, or submit the waiting calls with options(cores=0)"
@@ -52,6 +56,7 @@ class Address(NamedTuple):
 class _Record(Struct, eq=False):
     content: tuple[str, str, bytes]  # The actor, the method and the digest of the arguments.
     order: int  # The number of records before this one.
+    run: int  # The run of the sender that has made the call.
     call: Call[Any] | None = None  # The call, until it has an answer.
     answer: bytes | None = None
     replies: list[Reply] | None = []  # The runs that wait, or None once there is an answer.
@@ -66,6 +71,7 @@ class Letters:
         self._residents = residents
         self.addresses: dict[str, Address] = {}
         self._records: dict[tuple[int, int], _Record] = {}
+        self._retries = Retries(residents)
         self._answered: deque[_Record] = deque()
         self._answered_bytes = 0
         self.kills = 0  # The number of calls that were killed to break a cycle.
@@ -74,6 +80,10 @@ class Letters:
 
     def receive(self, letter: Letter, reply: Reply) -> Exception | None:
         """Handle a letter. Return the exception that its sender must raise, if it is refused."""
+        if self._retries.is_unsupported(letter):
+            return CallFailed(OLD_CLIENT)
+        if (letter := self._retries.in_round(letter)).kind == remote.RAISED:
+            return None
         place, content = (letter.sender, letter.position), (letter.actor, letter.method, letter.digest)
         record, source = self._records.get(place), self._step_of(letter.task)
         if letter.kind == remote.WAITING:
@@ -90,18 +100,31 @@ class Letters:
             source[0].batcher.calls_actors = True
         if record is None:
             replies = [reply] if letter.kind == remote.CALL else None
-            record = self._records[place] = _Record(content, len(self._records), replies=replies)
+            record = self._records[place] = _Record(content, len(self._records), letter.run, replies=replies)
             if letter.kind == remote.CALL:
                 self._make(letter, record)
             elif letter.arguments:
                 self._note_unread(letter.sender, pickle.loads(letter.arguments))
-        elif record.content != content:
+        elif record.content[:2] != content[:2]:
             return CallFailed(self._difference(record.content, content))
-        elif record.replies is not None:
-            record.replies.append(reply)
         elif letter.kind == remote.CALL:
-            reply(record.answer or _pickled(True, CallFailed(f"{self._name(content)} is not repeated: {FORGOTTEN}")))
+            self._retries.note_replay(letter, record.run, self.addresses[letter.actor].target.definition.kind)
+            self._replay(record, reply if record.content == content else self._refusing(content, reply))
         return None
+
+    def _replay(self, record: _Record, reply: Reply) -> None:
+        if record.replies is not None:
+            record.replies.append(reply)
+        else:
+            name = self._name(record.content)
+            reply(record.answer or _pickled(True, CallFailed(f"{name} is not repeated: {FORGOTTEN}")))
+
+    def _refusing(self, content: tuple[str, str, bytes], reply: Reply) -> Reply:
+        """Return the reply to a call with other arguments than at first. Its sender fails only if it reads that."""
+        if (key := (OTHER_ARGUMENTS, name := self._name(content))) not in self._residents.warned:
+            self._residents.warned.add(key)
+            logging.getLogger("tasksprint").warning(OTHER_ARGUMENTS, name)
+        return lambda _: reply(_pickled(True, CallFailed(self._difference(content, content))))
 
     def _note_unread(self, sender: int, positions: list[int]) -> None:
         for record in filter(None, (self._records.get((sender, position)) for position in positions)):

@@ -12,6 +12,7 @@ from msgspec import Struct
 from tasksprint.basics.user_warnings import user_line
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
+from tasksprint.executor.actors.methods import AwaitableFuture
 from tasksprint.executor.futures import CallOwner, CallRequest
 from tasksprint.view.vocabulary import calls_label
 from tasksprint.worker.actors import steps
@@ -46,7 +47,7 @@ class _Unread(Struct):
             self.finalizer.detach()
 
 
-class MethodCall(HeldOutcome):
+class MethodCall(HeldOutcome, AwaitableFuture):
     """The future of a call of an actor's method, or of `Executor.save`."""
 
     is_alone = False  # Whether the call needs a step of its own.

@@ -117,17 +117,19 @@ class PostOffice:
 
     async def _collect(self, client: str) -> None:
         route, receipts, shown_s = self._routes[client], Files(), -math.inf
+        grace, is_used = Files({GRACE: str(self._job.settings.grace_s).encode()}), False
         while True:
             if (now_s := asyncio.get_running_loop().time()) >= shown_s + mailbox.COLLECT_S:
                 shown_s = now_s
-                receipts |= {GRACE: str(self._job.settings.grace_s).encode(), mailbox.PRESENCE: secrets.token_bytes(8)}
+                receipts |= grace | {mailbox.PRESENCE: secrets.token_bytes(8)}
             found = await self._ask(route, receipts, wire.COLLECT)
             # The search for a cycle must know of every step that has ended before its sender began to wait.
             if found is None or any(letter.kind == WAITING for letter in found.values()):
                 found = await self._run(client, receipts, collects=True)
             if found is None:
                 continue
-            receipts = {}
+            # A client drops the files until the first letter has created their directory.
+            receipts, is_used = Files() if is_used else grace.copy(), is_used or bool(found)
             for name, letter in found.items():
                 if (refusal := self._letters.receive(letter, partial(route.add, name + mailbox.ANSWER))) is not None:
                     receipts[name + mailbox.REFUSAL] = pickle.dumps(refusal)
@@ -207,4 +209,4 @@ class PostOffice:
 
 
 def _opened(files: dict[str, bytes]) -> dict[str, Letter]:
-    return {name: Letter(*pickle.loads(data)) for name, data in files.items()}
+    return {name: Letter.from_bytes(data) for name, data in files.items()}

@@ -7,6 +7,7 @@ pickles refer to `handle`, `RemoteActor` and `result_itself` by name.
 
 from __future__ import annotations
 
+import io
 import os
 import pickle
 import threading
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
+from tasksprint.executor.actors.methods import AwaitableFuture, Method
 from tasksprint.sdk.machine_faults import Unfit
 from tasksprint.worker import inner
 from tasksprint.worker.actors import mailbox
@@ -29,9 +31,10 @@ from tasksprint.worker.pickling import by_value, given, unpickling
 # A call gives up if the script collects no letters from its machine for the script's `grace_s`, and at least this long.
 SILENCE_S = 60.0
 GRACE = "grace_s"  # The file in which the script leaves that option among the letters. Release 0.4 left none.
+GRACE_S = 600.0  # The default of that option.
 WAITING_S = 0.5  # A call that has waited this long for an answer tells the script, which looks for a cycle.
 NO_SCRIPT = "the script that passed this actor's handle has exited, or cannot reach this machine"
-CALL, END, WAITING = "call", "end", "waiting"
+CALL, END, WAITING, RAISED = "call", "end", "waiting", "raised"
 
 # In a script: the handles that have been pickled, and for each a stand-in that lives as long as its Executor.
 originals: WeakValueDictionary[str, Any] = WeakValueDictionary()
@@ -39,7 +42,7 @@ stand_ins: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
 
 class Letter(NamedTuple):
-    """A call of an actor, the end of a sender's calls, or the news that it waits for the call at `position`."""
+    """A call of an actor, or news of its sender: that it has ended, has raised, or waits for the call at `position`."""
 
     kind: str
     sender: int
@@ -49,6 +52,34 @@ class Letter(NamedTuple):
     method: str = ""
     digest: bytes = b""  # Equal arguments may have different pickles, but have the same digest.
     arguments: bytes = b""  # For END, the positions of the calls whose futures the sender has not read.
+    origin: int = 0  # The seed of the task's own call, which differs from `sender` in a nested call.
+    run: int = 0  # A number for each run of that call. Release 0.5 sends neither.
+
+    def to_bytes(self) -> bytes:
+        """Return two pickles, of which a script of release 0.5 reads only the first."""
+        return pickle.dumps(self[:-2]) + pickle.dumps(self[-2:])
+
+    @classmethod
+    def from_bytes(cls, data: bytes) -> Letter:
+        stream = io.BytesIO(data)
+        fields = pickle.load(stream)
+        return cls(*fields, *(pickle.load(stream) if stream.tell() < len(data) else ()))
+
+
+class Run:
+    """One run of a call that calls actors."""
+
+    def __init__(self) -> None:
+        self.fields = given.seed, 1 + int.from_bytes(os.urandom(8))
+
+    def report_exception(self) -> None:
+        with suppress(Exception), _sending:  # The call's own exception is the one that counts.
+            _send(Letter(RAISED, given.seed, -1, given.work.task, "", "", b"", b"", *self.fields))
+
+
+def _letter(kind: str, place: tuple[int, int], arguments: bytes, content: tuple[str, str, bytes]) -> Letter:
+    given.sender_run = run = given.sender_run or Run()
+    return Letter(kind, *place, given.work.task, content[0], content[1], content[2], arguments, *run.fields)
 
 
 def handle(key: str, kind: str, methods: tuple[str, ...] | None) -> Any:
@@ -78,7 +109,7 @@ class RemoteActor:
         if name.startswith("_ts_"):
             raise AttributeError(name)
         check_method(self._ts_kind, self._ts_methods, name)
-        return partial(_call, self, name)
+        return Method(self, self._ts_kind, name, partial(_call, self, name))
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Future[Any]:
         return _call(self, "__call__", *args, **kwargs)
@@ -96,7 +127,7 @@ class RemoteActor:
         return f"<actor {self._ts_kind}>"
 
 
-class RemoteCall(Future[Any]):
+class RemoteCall(AwaitableFuture):
     """The future of a call through a `RemoteActor`. As an argument or a result, it stands for its value."""
 
     def __init__(self, letter: Letter) -> None:
@@ -139,7 +170,7 @@ def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Futu
     arguments = pickle.dumps((data, [bytearray(each) for each in buffers]))
     digest = ExactTraversal().digest((args, kwargs), 0)
     with _sending:
-        letter = Letter(CALL, *_next_place(), given.work.task, actor._ts_key, method, digest, arguments)
+        letter = _letter(CALL, _next_place(), arguments, (actor._ts_key, method, digest))
         name, future = _send(letter), RemoteCall(letter)
         if mailbox.overlapping_sender.get() is None:
             inner.current_calls().at_end = _end
@@ -148,13 +179,19 @@ def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Futu
     return future
 
 
-def _end() -> None:
-    """Tell the script that the running call has made all its calls, so that a run that makes fewer is noticed."""
+def _end(value: Any) -> None:
+    """Tell the script that the running call has made all its calls, so that a run that makes fewer is noticed.
+
+    A call that returns a future, or a chunk of a `map` that returns several, raises their exception.
+    """
+    for each in value if type(value) is list else [value]:
+        if isinstance(each, RemoteCall):
+            each.result()
     with _sending:
         sender, position = _next_place()
         unread = {place for place in _unread.copy() if place[0] == sender}
         _unread.difference_update(unread)
-        _send(Letter(END, sender, position, given.work.task, arguments=pickle.dumps(sorted(it for _, it in unread))))
+        _send(_letter(END, (sender, position), pickle.dumps(sorted(it for _, it in unread)), ("", "", b"")))
 
 
 def _next_place() -> tuple[int, int]:
@@ -168,7 +205,7 @@ def _next_place() -> tuple[int, int]:
 
 def _post(letter: Letter) -> Path:
     path = mailbox.folder_of(given.work) / f"{os.urandom(12).hex()}{mailbox.LETTER}"
-    mailbox.write(path, pickle.dumps(tuple(letter)))
+    mailbox.write(path, letter.to_bytes())
     given.work.send('{"type":"log","text":"","has_letter":true}\n')
     return path
 
@@ -197,10 +234,11 @@ class _Silence:
         self._mark, self._since_s = b"", time.monotonic()
 
     def is_too_long(self) -> bool:
-        folder, grace_s = mailbox.folder_of(given.work), 0.0
+        folder, grace_s = mailbox.folder_of(given.work), GRACE_S  # The default applies until the script has been here.
         with suppress(FileNotFoundError, ValueError):
             if (mark := (folder / mailbox.PRESENCE).read_bytes()) != self._mark:
                 self._mark, self._since_s = mark, time.monotonic()
+            grace_s = 0.0
             grace_s = float((folder / GRACE).read_bytes())
         return time.monotonic() > self._since_s + max(SILENCE_S, grace_s)
 

@@ -14,6 +14,7 @@ from tasksprint import limits
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
+from tasksprint.executor.pickling.pickles import Shared
 from tasksprint.executor.runtime.task_builder import INPUT, MODULES, PYTHON, STEP_PREFIX
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.view.vocabulary import label_arguments
@@ -64,6 +65,7 @@ class Setups:
         self.pairs: dict[object, tuple[Blob, Blob]] = {}  # The (context, table of globals) pairs, oldest first.
         self.inputs = Inputs()
         self._kept: dict[int, Any] = {}  # Keeps the uploaded data of the pairs alive.
+        self.put: dict[int, Shared] = {}  # The constructor's data from `put`, to which saved states may refer.
         self.stored: list[int] = []  # The tasks that `store` has started.
         self.may_have_handles = False  # Whether a script has pickled the handle of any actor.
         self.code = 0  # A number that each restart changes. A process that has loaded other code must be replaced.
@@ -81,6 +83,14 @@ class Setups:
         self._kept |= given
         self.inputs.add(given, task_for)
         return True
+
+    def keep_put(self, request: CallRequest) -> None:
+        """Keep the data from `put` among the arguments, for as long as the actor lives."""
+        given = request.arguments.given
+        self.put = {number: each for number, each in given.items() if isinstance(each, Shared) and not each.is_private}
+        if request.arguments.shared is not None:
+            del self.put[request.arguments.shared.number]
+        self.inputs.add(self.put)
 
     def store(self, start: Callable[[str], int]) -> bool:
         """Replace the long texts by inputs, whose tasks `start` starts. Return whether there were any."""
@@ -102,6 +112,8 @@ class Setups:
         setups.code, setups.torch_seeds = code, self.torch_seeds
         setups.may_have_handles, setups.keeps_seeds = self.may_have_handles, self.keeps_seeds
         if request is not None:
+            setups.put = self.put
+            setups.inputs.add(self.put)
             setups.add(request, task_for)
         return setups
 
@@ -183,6 +195,8 @@ class StepTasks:
             setups = self.setups
             step["setups"], step["torch_seeds"] = list(setups.pairs.values()), setups.torch_seeds
             step["keeps_seeds"] = setups.keeps_seeds
+            if setups.put:
+                step["kept"] = list(setups.put)
             if setups.code:
                 step["code"] = setups.code
             inputs = Inputs(setups.inputs.tasks | inputs.tasks, setups.inputs.inline | inputs.inline)

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.sdk.thread_frames import without_collection
-from tasksprint.worker.actors import tensors
+from tasksprint.worker.actors import put_arrays, tensors
 from tasksprint.worker.actors.outline import Outline
 from tasksprint.worker.actors.outside_state import Route
 from tasksprint.worker.caller_code.main import ResultPickler
@@ -117,6 +117,7 @@ class _StatePickler(ResultPickler):
         self._ndarray: Any = getattr(sys.modules.get("numpy"), "ndarray", ())
         self._block: Any = getattr(sys.modules.get("pandas._libs.internals"), "Block", ())
         self._torch = torch_seeds.module and tensors.TorchReducer(torch_seeds.module)
+        self._put = put_arrays.PutReducer()
         self._lenders: set[int] = set()  # The `id` of each object, such as a bytearray, whose memory an array uses.
         self._cells: dict[int, bool] = {}  # For the `id` of each closure cell: whether its function assigns it.
         self._indexes: list[tuple[str, Any]] = []  # The attributes whose keys may be addresses, and their names.
@@ -181,6 +182,8 @@ class _StatePickler(ResultPickler):
         return reduced
 
     def _array(self, value: Any) -> Any:
+        if put_arrays.is_put(value):
+            return self._put.reduce(value)
         root = array_views.root_of(value)
         if value.flags.writeable and getattr(root, "mode", "") in ("r+", "w+"):
             raise NotSaveable("it holds a writable numpy.memmap")

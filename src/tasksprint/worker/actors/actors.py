@@ -146,6 +146,7 @@ class ActorNode:
         self._code, self._keeps_seeds = step.get("code", 0), step.get("keeps_seeds", False)
         if not self._keeps_seeds:
             users_seeds.modules.clear()
+        given.kept = set(step.get("kept", ()))
         self._outside.begin()
 
     def _has_other_traces(self) -> bool:
@@ -351,7 +352,7 @@ class ActorNode:
             if type(value) is types.CoroutineType:
                 value = self._await(value, seed, may_suspend=step.get("may_suspend", False))
         if given.current_calls is not None:
-            given.current_calls.complete()
+            given.current_calls.complete(value)
         steps.leave_if_forked(self._process, 0)
         return value
 

@@ -8,6 +8,7 @@ from functools import lru_cache
 from types import FunctionType
 from typing import Any
 
+from tasksprint.worker.actors import put_arrays
 from tasksprint.worker.pickling import array_views, by_value, copy_check
 from tasksprint.worker.pickling.copy_check import Path, path_text
 
@@ -18,7 +19,7 @@ _kept: list[Any] = []  # Copies whose finalizers could not be turned off, and so
 def check(original: Any, copy: Any, finalized: set[int]) -> tuple[copy_check.Comparison, str]:
     """Return the differences, and any other problem or "". `finalized` has the `id` of each part with a `__del__`."""
     parts = _Parts(finalized)
-    found = copy_check.compare(original, copy, budget=BUDGET_OBJECTS, visit=parts.visit)
+    found = copy_check.compare(original, copy, budget=BUDGET_OBJECTS, visit=parts.visit, is_skipped=put_arrays.is_put)
     if parts.finalized:
         _kept.append(copy)
     return found, parts.problem or parts.separated_memory()

@@ -33,7 +33,7 @@ from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outline import CheckSchedule
 from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow, is_users_class
-from tasksprint.worker.pickling import blobs, by_value, unpickling
+from tasksprint.worker.pickling import blobs, by_value, given, unpickling
 from tasksprint.worker.pickling.module_locations import is_library
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
@@ -173,11 +173,13 @@ class Saver:
         for place in assigned:
             place.set(outside.original(place))
         try:
+            given.is_checking = True
             copy = _loads(state.pickled, [bytes(each) if each.readonly else bytearray(each) for each in state.buffers])
             again = [str(place) for place, each in assigned.items() if _has_content(place, each)]
             verdict = _Verdict() if state.is_plain else _compare(value, copy, state)
             differing = _differing(copy, state.outline.digests(state.outline.watched))
         finally:
+            given.is_checking = False
             for place, each in present.items():
                 place.set(each)
         return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), differing=differing)

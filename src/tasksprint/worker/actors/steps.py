@@ -44,6 +44,7 @@ class Step(TypedDict, total=False):
     # CREATE and TAKE, the method is replaced by the pickled class or function.
     calls: list[list[Any]]
     inline: dict[str, str]  # The small results of other actors' calls, by input number.
+    kept: list[int]  # With `setups`: the inputs with data from `put`, to which saved states may refer.
     torch_seeds: list[int]  # With `setups`: torch's seed if the Executor was given a seed, and otherwise.
     keeps_seeds: bool  # With `setups`: whether the actor's own seeds last. They do not if release 0.4 has created it.
     code: int  # With `setups`: a number that changes when the actor is restarted.

@@ -9,9 +9,10 @@ import os
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
+from weakref import WeakValueDictionary
 
 from tasksprint.sdk.files import File
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling import blobs, unpickling
 
 # The environment variable that holds the `sys.path` of the script that started a local cluster.
 PATH = "TASKSPRINT_CALLER_PATH"
@@ -19,6 +20,10 @@ PATH = "TASKSPRINT_CALLER_PATH"
 FOLDER = "TASKSPRINT_CALLER_FOLDER"
 is_node = False  # True if this process is a node that runs calls.
 _inputs: dict[int, str | File] = {}
+kept: set[int] = set()  # In an actor: the data from `put` that is an input of every step that loads a saved state.
+# The buffers of that data which are in use, by the input's number, the buffer's position in it, and the buffer's `id`.
+kept_buffers: WeakValueDictionary[tuple[int, int, int], memoryview] = WeakValueDictionary()
+is_checking = False  # Whether an actor is loading a copy of its state.
 
 
 # The variables below describe the running call. They are needed for nested calls, which are the calls that it submits
@@ -34,6 +39,7 @@ current_calls: Any = None  # The `inner.InnerCalls` of the running call, or None
 nested_count = 0  # The number of nested calls that the running call has submitted.
 # The nested calls that must move to the cluster, as (pickle, buffers, number of groups of calls), or None.
 handover: Any = None
+sender_run: Any = None  # The `remote.Run` of the running call, or None until it calls an actor.
 
 
 class InputFailed(Exception):
@@ -49,9 +55,9 @@ class InputFailed(Exception):
 
 def begin(*call: Any) -> None:
     """Reset the per-call state. The arguments are the new `work`, `spreads` and `rounds`."""
-    global work, process, seed, spreads, rounds, began_s, current_calls, nested_count, handover
+    global work, process, seed, spreads, rounds, began_s, current_calls, nested_count, handover, sender_run
     work, spreads, rounds = call
-    process, seed = os.getpid(), work.seed
+    process, seed, sender_run = os.getpid(), work.seed, None
     began_s, current_calls, nested_count, handover = time.monotonic(), None, 0, None
 
 
@@ -80,7 +86,15 @@ def result(number: int | str) -> Any:
 
 def shared(number: int | str) -> Any:
     """Return data from `Executor.put`. Its arrays are read-only, so all calls can share one copy in memory."""
+    if int(number) in kept and not isinstance(_inputs[int(number)], str):
+        return unpickling.loads(*_read_kept(int(number)))
     return _open(number, own=False)[1]
+
+
+def _read_kept(number: int) -> tuple[memoryview, blobs.Buffers]:
+    _, pickled, buffers = blobs.unpacked_file(_inputs[number], own=False)
+    kept_buffers.update({(number, position, id(each)): each for position, each in enumerate(buffers)})
+    return pickled, buffers
 
 
 def piece(number: int) -> str | File:
@@ -88,8 +102,12 @@ def piece(number: int) -> str | File:
     return _inputs[number]
 
 
-def raw(number: int) -> tuple[memoryview | bytes, blobs.Buffers]:
-    """Return the pickle and the buffers of an input, without loading them."""
+def raw(number: int) -> tuple[memoryview | bytes, Any]:
+    """Return the pickle and the buffers of an input, without loading them. Saved actors refer to this function."""
+    if number in kept:
+        # A process that checks its own saved state has the buffers already, and may not have the input.
+        in_use = {position: each for (source, position, _), each in kept_buffers.items() if source == number}
+        return (b"", in_use) if is_checking else _read_kept(number)
     piece = _inputs[number]
     return (blobs.unpacked(piece)[1], []) if isinstance(piece, str) else blobs.unpacked_file(piece, own=True)[1:]
 
