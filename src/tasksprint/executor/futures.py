@@ -54,6 +54,7 @@ class CallRequest(Struct):
     options: Options
     label: str | None = None  # How the dashboard refers to the task, unless that is by the call's number.
     weight: int = 1  # The number of items in the call, if it is a chunk.
+    is_mapped: bool = False  # Whether the call belongs to a `map`, whose results are read in order.
     crash_retries: int = 0  # How often the call is retried if its process dies, even if `options` allow no retries.
     stays: bool = False  # Whether the result stays on the cluster instead of returning to the caller.
     is_kept: bool = False  # Whether a result that stays is fetched when the user asks for it.

@@ -108,7 +108,7 @@ class Submission:
             reason = error
             return lambda _: self.session.open_calls.failed(name_of(function), reason)
         weigh = _weigh_for(function, takes_chunks=takes_chunks)
-        return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries, weigh(arguments))
+        return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries, weigh(arguments), True)
 
     def expect(self, function: Callable[..., Any]) -> Expected | None:
         """Tell the progress display that an unknown number of calls is still to come."""
@@ -126,13 +126,14 @@ class Submission:
         arrays: Arrays | None = None,
         crash_retries: int = 0,
         weight: int = 1,
+        is_mapped: bool = False,
     ) -> Call[Any]:
         try:
             request = self.requests.request(function, args, kwargs, self.options, arrays)
         except PicklingError as error:
             return self.session.open_calls.failed(function.name, error)
         request.is_kept = request.stays = keeps_results(self.options)
-        request.crash_retries, request.weight = crash_retries, weight
+        request.crash_retries, request.weight, request.is_mapped = crash_retries, weight, is_mapped
         return self.session.submit(function.name, request)
 
     def cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:

@@ -48,6 +48,10 @@ class CallerResults:
         # system.
         self.parent_folder: Path | None = None
 
+    @property
+    def bytes_received(self) -> int:
+        return self._fetcher.bytes_received + self._linker.bytes_received
+
     def close(self) -> None:
         self._fetcher.close()
         self._linker.close()

@@ -261,6 +261,7 @@ class ItemSubmitter:
             return _reporting(self._owner.failed(function.name, error), group.on_done)
         self._calls_left -= 1
         request.weight = weight = self._weigh(arguments)
+        request.is_mapped = True
         pickled = request.arguments
         if self._plain is not None and self._plain.context is not request.context:
             self._plain = None

@@ -8,6 +8,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import Any, Protocol
 
@@ -16,10 +17,11 @@ from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling.spool import verified_copy
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.cancellation import Cancellation
+from tasksprint.executor.runtime.fetch_order import FetchOrder
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
 from tasksprint.executor.runtime.open_calls import OpenCalls
-from tasksprint.limits import MIB
+from tasksprint.limits import ANNOUNCED_BYTES, MIB
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import Restart, split_failure
@@ -67,6 +69,7 @@ class CallRunner:
         self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
         self._nested = NestedCallTracker(job, self._build_task, self._start_task)
         self._fetch_slots = asyncio.Semaphore(FETCHES)
+        self._fetch_order = FetchOrder(lambda: job.calls.results.bytes_received)
         self._not_cached: set[str] = set()  # The functions whose results the user knows to be missing from the cache.
 
     # --- Starting and killing ---
@@ -216,13 +219,19 @@ class CallRunner:
             self._settle_text(call, end.values[call.key])
             return
         try:
-            async with self._fetch_slots:
+            async with self._turn(call, end), self._fetch_slots:
                 piece, data = await fetch_copy(self._job.calls, end, call.key)
             self._settle(call, piece, data)
             if piece.path is not None:
                 piece.path.unlink()
         except Exception as error:
             self._open.reject(call, outcomes.failure(call, str(error)))
+
+    def _turn(self, call: Call[Any], end: End) -> AbstractAsyncContextManager[None]:
+        """Return the context in which a result is fetched. Clients send small ones unasked, so those never wait."""
+        is_mapped = call.request is not None and call.request.is_mapped
+        waits = is_mapped and end.size > ANNOUNCED_BYTES and not self._job.is_local
+        return self._fetch_order.turn(call.number, end.size) if waits else nullcontext()
 
     def _settle_text(self, call: Call[Any], text: bytes) -> None:
         self._settle(call, Piece(len(text), b"", False, text), None)
