@@ -1,9 +1,11 @@
 """Tests of joblib loops on a local cluster. They cover what joblib's own tests (see tests/peers) do not."""
 
+import builtins
 import os
 import random
 import signal
 import threading
+import time
 from concurrent.futures import BrokenExecutor
 from unittest.mock import Mock
 
@@ -55,6 +57,21 @@ def test_a_loop_inside_a_loop_can_use_the_backend_too():
         return Parallel(n_jobs=2, backend="tasksprint")(delayed(abs)(-number) for number in range(count))
 
     assert Parallel(n_jobs=2, backend="tasksprint")(delayed(inner)(count) for count in (2, 3)) == [[0, 1], [0, 1, 2]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leaks", [False, True])
+def test_a_worker_is_replaced_if_it_leaks_but_not_for_its_garbage(leaks):
+    def grow():
+        cycle = [b"x" * 160_000_000]
+        cycle.append(cycle)
+        if leaks:
+            vars(builtins).setdefault("leaked", []).append(cycle)
+        time.sleep(1.1)
+        return os.getpid()
+
+    pids = Parallel(n_jobs=2, backend="tasksprint", batch_size=1)(delayed(grow)() for _ in range(8))
+    assert (len(set(pids)) > 2) == leaks
 
 
 def flaky(folder, failures, fail):

@@ -278,7 +278,7 @@ class NodeProcess(UserProcess):
         elif isinstance(message, Log) and message.has_letter:
             self._owner.node_posted(self)
         elif isinstance(message, Log) and message.retires:
-            self.discard("it has reached max_tasks_per_child")
+            self.discard("it has reached max_tasks_per_child, or leaks memory")
         elif isinstance(message, Log):
             about = self.runs[0] if self.runs and self.runs[0].task == message.task else None
             self._owner.node_log(self, about, message.text)

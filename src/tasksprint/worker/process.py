@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.sdk import inheritance, seeding
-from tasksprint.worker import lifecycle, settings
+from tasksprint.worker import leaks, lifecycle, settings
 from tasksprint.worker.caller_code import context
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -95,7 +95,7 @@ class Worker:
         This may restart the process.
         """
         self._calls += 1
-        if self._calls > self._calls_limit:
+        if self._calls > self._calls_limit or leaks.watch.has_leaked():
             self._finish()
             if lifecycle.may_have_programs():  # The client would kill them along with this process.
                 self.start_over()

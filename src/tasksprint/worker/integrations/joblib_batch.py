@@ -7,7 +7,7 @@ from typing import Any
 
 from joblib.parallel import BACKENDS, ParallelBackendBase, SequentialBackend, register_parallel_backend
 
-from tasksprint.worker import running
+from tasksprint.worker import leaks, running
 from tasksprint.worker.integrations.task_seeds import derive, reseed
 
 NAME = "tasksprint"
@@ -30,6 +30,7 @@ def run(batch: Any, seed: int | None = None, first: int = 0) -> list[Any]:
     """
     if NAME not in BACKENDS:
         register_parallel_backend(NAME, InPlaceBackend)
+    leaks.watch.has_run_batch = True
     batch.items = _separated(batch.items, seed, first)
     results: list[Any] = batch()
     return results
