@@ -70,6 +70,7 @@ TABLE = [
     ("worker.caller_code.object_graph", "tasksprint.mirror.modules.object_graph", "Record"),
     ("worker.caller_code.records", "tasksprint.mirror.modules.object_graph", "Intent Snapshot"),
     ("worker.caller_code.spawn", "tasksprint.worker.caller_code.spawn", "SpawnedScript"),
+    ("worker.outputs.plan", "tasksprint.worker.outputs.plan", "Plan WithOutputs"),
     ("worker.pickling.borrowed", "tasksprint.worker.pickling.borrowed", "Descriptor lock"),
     ("worker.pickling.by_value", "tasksprint.worker.pickling.by_value", "original_builtin"),
     ("worker.pickling.lazy_imports", "tasksprint.worker.pickling.lazy_imports", "declare"),

@@ -9,6 +9,7 @@ From the top down, as the import contract orders them:
 - `runtime/` is what they share: the background thread, the job, the unresolved futures and ordinary calls.
 - `requests` serializes a call, using `pickling/`, `caching/` and `caller_code/`, which captures the modules and
   settings that the workers need. The script's state is sent through `caller_code.sender`.
+- `files/` checks `outputs=`, writes the files of calls, and explains errors about missing files.
 - `futures`, `options` and `outcomes` define the futures, their options and their exceptions.
 
 `submit` pickles the arguments before it returns, so later changes to them have no effect. Every call gets exactly one

@@ -41,7 +41,7 @@ from tasksprint.executor.settings import DefaultGrace, DefaultRequirements, Defa
 from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.submitter.client_releases import SPAWN
+from tasksprint.submitter.client_releases import OUTPUTS, SPAWN
 from tasksprint.wire.job_progress import JobProgress
 from tasksprint.worker import inner
 from tasksprint.worker.caller_code.spawn import refuse_during_import
@@ -84,6 +84,8 @@ class Executor(ProcessPoolExecutor):
             header or a wheel, or a list of such files and requirement specifiers. The default is `"environment"` on
             a cluster from `Cluster.ssh`, and `[]` elsewhere.
         files: Files and directories to copy into the working directory of the calls on a remote cluster.
+        outputs: Relative paths of directories or files. What a call creates or replaces at or below them on a remote
+            cluster is at the same path on this machine when its future is done.
         state: How calls get the script's globals. With `"mirror"`, they get copies of those that they can reach. With
             `"spawn"`, each worker imports the script, as with `multiprocessing`'s `spawn`, and nothing else travels.
         grace_s: How long a remote cluster keeps the calls after losing contact with the script. If you pass it, it
@@ -95,12 +97,13 @@ class Executor(ProcessPoolExecutor):
             command line.
 
     Raises:
-        BrokenProcessPool: The cluster cannot be reached, refuses the job, or is too old for `state`.
+        BrokenProcessPool: The cluster cannot be reached, refuses the job, or is too old for `state` or `outputs`.
         PicklingError: The initializer or its arguments cannot be pickled.
         FileNotFoundError: A path in `files` or `requirements` does not exist.
         RuntimeError: `state` is `"spawn"`, but this is a notebook or a script without a `__main__` guard.
         TypeError: An argument has the wrong type.
-        ValueError: An argument is out of range, or the address or a file in `requirements` is malformed.
+        ValueError: An argument is out of range, the address or a file in `requirements` is malformed, or a path in
+            `outputs` is absolute or leaves the working directory.
     """
 
     def __init__(
@@ -117,6 +120,7 @@ class Executor(ProcessPoolExecutor):
         environment: Mapping[str, str] | None = None,
         requirements: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = _DEFAULT_REQUIREMENTS,
         files: Sequence[str | os.PathLike[str]] = (),
+        outputs: Sequence[str | os.PathLike[str]] = (),
         state: Literal["mirror", "spawn"] = "mirror",
         grace_s: float = _DEFAULT_GRACE_S,
         coordinators: int = 1,
@@ -132,7 +136,7 @@ class Executor(ProcessPoolExecutor):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
         main_module.redirect()
-        preparation = Preparation(environment, Requirements(requirements), files, max_tasks_per_child, state)
+        preparation = Preparation(environment, Requirements(requirements), files, max_tasks_per_child, state, outputs)
         preparation.reports_draws = isinstance(seed, DefaultSeed) and not name
         preparation.seeds_torch = not isinstance(seed, DefaultSeed)
         if seed is None:
@@ -141,8 +145,10 @@ class Executor(ProcessPoolExecutor):
             seed = secrets.randbits(63)
         self._max_workers = max_workers or available_cores()
         self._unread = map_iterator.UnreadMaps()
+        paths: dict[str, Any] = {"files": preparation.files, "outputs": preparation.outputs}
+        paths["may_lack_files"] = address is not None or bool(preparation.outputs)
         if address is None:
-            settings = ExecutorSettings(name, seed, workers=self._max_workers, grace_s=math.inf)
+            settings = ExecutorSettings(name, seed, workers=self._max_workers, grace_s=math.inf, **paths)
             kept = None if folder is None else Path(folder).absolute()
             backend: Backend = LocalBackend(self._max_workers, coordinators, kept, preparation.environment)
         else:
@@ -150,10 +156,10 @@ class Executor(ProcessPoolExecutor):
             resolved = resolve_address(address, cluster, secret_file)
             if isinstance(requirements, DefaultRequirements) and resolved.has_scripts_packages:
                 preparation.requirements = Requirements(ENVIRONMENT)
-            backend = RemoteBackend(resolved, SPAWN if state == "spawn" else None)
+            backend = RemoteBackend(resolved, SPAWN if state == "spawn" else OUTPUTS if outputs else None)
             settings = ExecutorSettings(
                 name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
-                outlasts_close=not isinstance(grace_s, DefaultGrace),
+                outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,
             )  # fmt: skip
         self._where = "this machine" if address is None else str(address)
         self._requirements = preparation.requirements if address is not None else Requirements(())

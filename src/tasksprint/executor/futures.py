@@ -14,6 +14,7 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.sender import GlobalsTable
+from tasksprint.executor.files.delivery import Staged
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.wire.messages import CallEnd
@@ -119,6 +120,7 @@ class Call(Future[_T]):
     history: Any = None  # The `ReportHistory`, once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.
+    files: Staged | None = None  # What the task has written for `outputs=`, while its future is being resolved.
     weight = 0  # How many of the user's calls or items this call counts as in the Executor's progress.
     tally: Tally | None = None  # Where its outcome is yet to be counted.
 

@@ -10,7 +10,7 @@ from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool, _RemoteTraceback
 from typing import Any
 
-from tasksprint.submitter.client_releases import SPAWN
+from tasksprint.submitter.client_releases import OUTPUTS, SPAWN
 from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.pickling.exceptions import FAILS_ONE_CALL, set_cause
 
@@ -40,7 +40,7 @@ class CallTimeout(CallFailed, TimeoutError):
 
 
 class DiskFailed(CallFailed, OSError):
-    """No client that can run the call has a working disk with enough space for it."""
+    """No client that can run the call has a working disk with enough space, or the script has none for its files."""
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -60,6 +60,8 @@ def exception(raised: tuple[bytes, str, str]) -> BaseException:
         error = CallFailed("the call has reached only clients of release 0.3, which cannot run it: upgrade the cluster")
     if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker.caller_code.spawn":
         error = CallFailed(f"{SPAWN}, but the call has reached only earlier ones: upgrade the cluster")
+    if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker.outputs":
+        error = CallFailed(f"{OUTPUTS}, but the call has reached only earlier ones: upgrade the cluster")
     assert isinstance(error, BaseException)
     chain = [error]
     while (cause := chain[-1].__cause__) is not None and not any(cause is each for each in chain):

@@ -28,6 +28,7 @@ from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.named_calls import NamedCalls
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.stall_warnings import StallWarnings, report_stalls
 from tasksprint.executor.runtime.stored_data import StoredData
 from tasksprint.executor.runtime.thread import SessionThread
@@ -46,10 +47,11 @@ class Session:
     def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
         self.thread = SessionThread(backend.new_loop(), self._on_internal_error)
         self.job = job = ExecutorJob(backend, settings, self.thread)
-        self.open_calls = open_calls = OpenCalls(self, self.thread, self._on_call_end)
+        files = ReturnedFiles(job)
+        self.open_calls = open_calls = OpenCalls(self, self.thread, self._on_call_end, files.explain)
         self.data = StoredData(job, open_calls)
         self._arguments = FutureArguments(job)
-        self.runner = CallRunner(job, open_calls, self._arguments, self._on_task_end, self._break)
+        self.runner = CallRunner(job, open_calls, self._arguments, files, self._on_task_end, self._break)
         self.named = NamedCalls(job, open_calls, self.runner)
         self.ranges = RangeSender(job, open_calls, self.runner)
         self.kept = KeptResults(job, open_calls, self.runner)
@@ -279,6 +281,7 @@ class Session:
         self.thread.notify()
 
     def _clean_up(self) -> None:
+        self.runner.files.close()
         for clean_up in self.data.cleanups:
             clean_up()
         if self.job.nodes is not None:

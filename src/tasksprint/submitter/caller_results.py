@@ -7,14 +7,16 @@ import secrets
 import shutil
 import tempfile
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from tasksprint import limits
 from tasksprint.limits import ANNOUNCED_BYTES, MIB
 from tasksprint.sdk import machine_faults
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NoSuchPiece, NotHeld, NotReached
 from tasksprint.submitter.outputs import CannotWrite, Destination, fetch_from, fetch_piece
 from tasksprint.transfer.fetch import Fetcher, FetchRequest
 from tasksprint.wire import messages as wire
@@ -83,16 +85,38 @@ class CallerResults:
         if arrival is not None and (piece := await arrival) is not None:
             return piece
         to = Destination(self.new_file, memory_bytes, follows=key == "value" and memory_bytes > limits.ANNOUNCED_BYTES)
+        return await self._from_holder(self._linker, end, key, to)
+
+    async def of_one_attempt(self, end: End, keys: Sequence[str]) -> dict[str, Piece]:
+        """Return pieces that all come from one attempt, even if the result is lost and recomputed meanwhile."""
+        while True:
+            attempts, found = set[int](), dict[str, Piece]()
+            for key in keys:
+                if (text := end.values.get(key)) is not None:
+                    found[key] = Piece(len(text), b"", False, text)
+                    attempts.add(end.attempt)
+                else:
+                    to = Destination(self.new_file, ANNOUNCED_BYTES, attempts=attempts)
+                    found[key] = await self._from_holder(self._fetcher, end, key, to)
+            if len(attempts) <= 1:
+                return found
+            for path in filter(None, (piece.path for piece in found.values())):
+                path.unlink()
+            end = replace(end, values={}, address="")
+
+    async def _from_holder(self, fetcher: Fetcher, end: End, key: str, to: Destination) -> Piece:
         if end.address and self._clock() >= self._avoided_until_s.get(end.address, 0):
             try:
-                return await fetch_from(self._linker, end.address, self.job_id, end.task, end.attempt, key, to)
+                return await fetch_from(fetcher, end.address, self.job_id, end.task, end.attempt, key, to)
             except CannotWrite:
                 pass  # The client is not at fault. The second try explains the error if it recurs.
+            except NoSuchPiece:
+                raise
             except ClusterError:
                 # The client may have died, and many more outcomes may name it. Avoid it, so that they do not each wait
                 # for it.
                 self._avoided_until_s[end.address] = self._clock() + AVOIDED_S
-        return await self._fetch(self._linker, end.task, key, to)
+        return await self._fetch(fetcher, end.task, key, to)
 
     async def intact_piece(self, end: End, key: str) -> Piece:
         """Fetch a piece whose file has turned out to be damaged. Its holder verifies it, and may recompute it."""

@@ -61,6 +61,7 @@ class NeededRelease(NamedTuple):
 
 
 SPAWN = NeededRelease((0, 6), 'state="spawn"')
+OUTPUTS = NeededRelease((0, 6), "outputs=")
 TABLES = NeededRelease((0, 5), "a job on tables")
 
 

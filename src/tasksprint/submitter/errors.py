@@ -9,6 +9,10 @@ class ClusterUnavailable(ClusterError):
     """No coordinator answered in time. The request may or may not have taken effect."""
 
 
+class NoSuchPiece(ClusterError):
+    """A result has no piece with the requested key."""
+
+
 class NotHeld(ClusterError):
     """No client holds the result at the moment, or none of the clients that hold it can be reached."""
 

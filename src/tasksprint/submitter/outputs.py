@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError, NotHeld, NotReached
+from tasksprint.submitter.errors import ClusterError, NoSuchPiece, NotHeld, NotReached
 from tasksprint.transfer.fetch import Fetcher, FetchFailed, FetchRequest
 from tasksprint.transfer.large import LargeFile
 from tasksprint.wire import messages as wire
@@ -143,6 +143,7 @@ class Destination(NamedTuple):
     memory_bytes: int = 0
     was_damaged: bool = False  # Whether an earlier copy was corrupt, so that the holder must verify its file first.
     follows: bool = False  # Whether the holder should send this piece of later results unasked.
+    attempts: set[int] | None = None  # If set, it gets the attempt from which the piece has come.
 
 
 async def fetch_piece(
@@ -165,7 +166,7 @@ async def fetch_from(
 ) -> Piece:
     """Fetch a piece of an attempt's result from the client at `address`. Raises ClusterError."""
     try:
-        return await fetcher.get(
+        piece = await fetcher.get(
             address,
             lambda request: wire.Fetch(request, job_id, task, attempt, key),
             place=to.place,
@@ -174,5 +175,8 @@ async def fetch_from(
             subject=(task, attempt, key) if to.follows else None,
         )
     except FetchFailed as failed:
-        kind = {"missing_key": ClusterError, "mismatch": ClusterError, "disk": CannotWrite}.get(failed.kind, NotReached)
+        kind = {"missing_key": NoSuchPiece, "mismatch": ClusterError, "disk": CannotWrite}.get(failed.kind, NotReached)
         raise kind(f"the result of task {task} cannot be fetched: {failed}") from None
+    if to.attempts is not None:
+        to.attempts.add(attempt)
+    return piece

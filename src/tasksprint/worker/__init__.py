@@ -3,6 +3,7 @@
 - `node` is the program, and `process` applies the caller's context to the worker process.
 - `running` has `report`, `checkpoint` and `restored` for the running call, and `report_values` encodes a report.
 - `inner` runs nested calls, which a call submits to an Executor.
+- `outputs` makes the files that a call writes part of its result.
 - `local_caller` holds what the nodes of a local cluster share with the caller, and `lifecycle` ends a worker cleanly.
 - `pickling`, `caller_code`, `map`, `actors` and `integrations` are the counterparts of the packages in `executor`.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pickle
 import sys
+import traceback
 from collections.abc import Callable
 from contextlib import ExitStack, closing, nullcontext
 from functools import cached_property, partial
@@ -20,6 +21,7 @@ from tasksprint.worker.caller_code import receiver
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.main import ResultPickler, dumps_error
 from tasksprint.worker.map import range_journal, ranges
+from tasksprint.worker.outputs import plan
 from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy, notices, result_files
 from tasksprint.worker.process import InitializerFailed, Worker
 
@@ -106,6 +108,7 @@ class Calls(Node):
         journals: dict[str, bool] | None = None,
         voted: bool = False,
         step: Any = None,
+        keeps_files: bool = False,
     ) -> dict[str, Any]:
         """Run one call. The task is named after the function.
 
@@ -134,6 +137,7 @@ class Calls(Node):
             journals: If set, the task only reads these journals. The values say whether their ranges have crashed.
             voted: Whether the call has a quorum.
             step: If set, the task is a step of an actor or a stream; see `steps.Step`.
+            keeps_files: Whether the result must hold the call's outputs, even in the script's own directory.
         """
         if data:
             return {"value": self._file(*blobs.unpacked(data), [])}
@@ -178,18 +182,22 @@ class Calls(Node):
             dumps = partial(self._pickled_value, called=called, durable=durable)
             pieces = result_pieces.current = result_pieces.Pieces(dumps, self._file)
             notices.begin_call()
+            if worker.outputs is not None:
+                worker.outputs.begin(is_cached=keeps_files)
+                call.files = worker.outputs
             value = called(*positional, **named)
             if given.current_calls is not None:
                 given.current_calls.complete(value)
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
+            files = {} if worker.outputs is None else worker.outputs.pieces()
             if voted:  # The replicas must agree on the result.
                 worker.versions.report()
                 notices.issue_here()
             else:
                 value = worker.with_notices(value, None if durable else self._sprint.seed)
             result = {"value": result_files.of_value(self._sprint, *self._pickled_result(value, called, durable))}
-            result |= pieces.by_key | _reported(call, voted) | _no_handover(may_spread)
+            result |= pieces.by_key | files | _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
             # Also omit it if the call uses checkpoints, so that a `map` keeps sending each item in a task of its own.
@@ -198,9 +206,15 @@ class Calls(Node):
         except BaseException as error:  # This includes SystemExit, which must not end the node.
             if os.getpid() != self._process:
                 os._exit(1)
-            return _no_handover(may_spread) | self._raised(error, retries, durable) | _reported(call, voted)
+            result = _no_handover(may_spread) | self._raised(error, retries, durable) | _reported(call, voted)
+            if worker.outputs is not None:
+                traceback.clear_frames(error.__traceback__)  # This closes the files that the call has left open.
+                result |= worker.outputs.pieces()
+            return result
         finally:
             running.end()
+            if worker.outputs is not None:
+                worker.outputs.end()
             result_pieces.current = None
             output.close()
             if local is not None:
@@ -226,6 +240,8 @@ class Calls(Node):
                 is_take = step["op"] == steps.TAKE
                 result = self._stream.run(step, durable) if is_take else self._actor.run(step, chain, durable)
             self._worker.report_differences()
+            if self._worker.outputs is not None:
+                self._worker.outputs.settle()
             return result
         except Unfit as error:
             self.mark_unfit(str(error))
@@ -331,6 +347,9 @@ class Calls(Node):
         with closing(range_journal.Journal(self._journal_path(name), limit_s)) as journal:
             outcomes = ranges.run(items, partial(self._run_item, copies, spreads), journal)
             result = {"took_s": monotonic() - began_s, "value": self._piece(blobs.VALUE, *blobs.dumps_simple(outcomes))}
+        if self._worker.outputs is not None:
+            has_piece = type(outcomes[-1]) is tuple and outcomes[-1][0][1:] == ranges.IN_PIECE
+            result |= self._worker.outputs.pieces(File(plan.FILES) if has_piece else b"")
         if given.handover is not None:
             (pickled, buffers, _), given.handover = given.handover, None
             result["inner"] = self._piece(blobs.VALUE, pickled, buffers, "inner")
@@ -342,12 +361,14 @@ class Calls(Node):
         """Run one call out of a batch of `map` calls, and return its result or exception, encoded as `ranges`
         describes.
         """
-        call = running.begin(self._sprint, is_range=True)
+        call, outputs = running.begin(self._sprint, is_range=True), self._worker.outputs
         try:
             self._sprint._seed(seed)
             called = copies.take()
             positional = arguments if isinstance(arguments, tuple) else self._worker.load(arguments)[0]
             given.begin(self._sprint, spreads, ())
+            if outputs is not None:
+                outputs.begin()
             value = called(*positional) if self._invoke is None else self._invoke(called, *positional)
             if given.current_calls is not None:
                 given.current_calls.complete(value)
@@ -356,11 +377,14 @@ class Calls(Node):
             if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
                 raise running.NeedsOwnTask
             blobs.verify_mapped()
+            files = b"" if outputs is None else outputs.packed(ranges.RESULT_BYTES)
             self._worker.versions.report()
             # Looking for effects takes as long as a short call, so only the first item of a range does it.
             value = self._worker.with_notices(value, seed) if self._is_first_item else notices.attach(value)
             self._is_first_item = False
-            return value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._pickled_result(value, called, False))
+            if type(value) not in blobs.SIMPLE:
+                value = blobs.VALUE, *self._pickled_result(value, called, False)
+            return ranges.with_files(value, files) if files else value
         except BaseException as error:
             if os.getpid() != self._process:
                 os._exit(1)
@@ -372,8 +396,14 @@ class Calls(Node):
             self._announce_retry()
             explained = _explained(error)
             kind = ranges.UNFIT if self._blames_machine(explained) else blobs.ERROR
-            return kind, self._pickled_error(explained, False), []
+            outcome: Any = kind, self._pickled_error(explained, False), []
+            if outputs is None or kind == ranges.UNFIT:
+                return outcome
+            traceback.clear_frames(error.__traceback__)
+            return ranges.with_files(outcome, outputs.packed(ranges.RESULT_BYTES))
         finally:
+            if outputs is not None:
+                outputs.end()
             if self._worker.local is not None:
                 # Flush now, or a crash in a later call of the batch would lose this call's output.
                 self._worker.local.flush()

@@ -26,6 +26,7 @@ from tasksprint.worker.caller_code.receiver import Host, StateReceiver, receiver
 from tasksprint.worker.caller_code.spawn import SpawnReceiver
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
+from tasksprint.worker.outputs.plan import Plan, WithOutputs
 from tasksprint.worker.packages import plan
 from tasksprint.worker.packages.differences import Differences
 from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
@@ -34,6 +35,7 @@ from tasksprint.worker.working_directory import JobDirectory
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
+    from tasksprint.worker.outputs.call_files import CallFiles
 
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
@@ -81,6 +83,7 @@ class Worker:
         self.versions = Differences({})
         self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
         self._unshared = UnsharedFiles()
+        self.outputs: CallFiles | None = None
         self._start = self._folder, self._base_environment  # The directory and variables before any user code ran.
         self._filters_warnings = False
         self._may_restart = True
@@ -103,13 +106,16 @@ class Worker:
         if blob == self._context and monotonic() > self._code.check_s:
             with self._work.using_disk("repair the script's modules and files"):
                 was_damaged = self._code.repair(_archive_part)
+            was_damaged = was_damaged or (self.outputs is not None and self.outputs.is_stale)
             if was_damaged and self._may_restart:  # This process may have loaded a damaged file.
                 self._restart(self._environment)
         is_loaded = table == self._table or not (table or self._state.has_changes)
         if blob == self._context and is_loaded and self._failure is None:
             return
         if blob != self._context:
-            self._apply(self.load(blob, is_plain=True), table)
+            loaded = self.load(blob, is_plain=True)
+            new, outputs = loaded if isinstance(loaded, WithOutputs) else (loaded, None)
+            self._apply(new, outputs, table)
             self._context = blob
         if self._failure is not None:
             raise self._failure.with_traceback(self._import_traceback)
@@ -243,7 +249,7 @@ class Worker:
 
     # --- Applying a new context ---
 
-    def _apply(self, new: Context, table: Blob) -> None:
+    def _apply(self, new: Context, outputs: Plan | None, table: Blob) -> None:
         setup = new.setup
         # The client has assigned GPUs to this process, so ignore the caller's CUDA_VISIBLE_DEVICES.
         if inheritance.ASSIGNED_GPUS in self._base_environment:
@@ -268,8 +274,13 @@ class Worker:
             self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
             packages = plan.among(setup.process_settings, setup.requirements)
             self._set_up(setup, packages)
-            if self.local is None and (folder := os.getcwd()) in (self._folder, tree):
+            is_own = self.local is None and (folder := os.getcwd()) in (self._folder, tree)
+            if outputs is not None:
+                self._collect(outputs, None if not is_own else tree if folder == tree else "")
+            elif is_own:
                 self._job_directory = JobDirectory(folder)
+        elif self.outputs is not None and outputs is not None:
+            self.outputs.update(outputs)
         wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]
@@ -281,6 +292,12 @@ class Worker:
         if is_first and setup.initializer is not None and self._failure is None:
             with self._state.initializing():
                 self._initialize(partial(self._call_initializer, *setup.initializer, table))
+
+    def _collect(self, outputs: Plan, inputs: str | None) -> None:
+        from tasksprint.worker.outputs.call_files import CallFiles
+
+        self.outputs = CallFiles(self._work, self._code.folder, outputs, inputs)
+        self._start = os.getcwd(), self._start[1]
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
         environment = _changed(self._base_environment, wanted)

@@ -13,6 +13,7 @@ checkpoint also repeats the last few reports, in case their client dies before t
 from __future__ import annotations
 
 import os
+import pickle
 import threading
 from collections import deque
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ from tasksprint.worker.pickling import blobs, by_value, given
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
+    from tasksprint.worker.outputs.call_files import CallFiles
 
 REPEATED_REPORT_BYTES = 4 << 10  # The total size of the latest reports that a checkpoint includes.
 FILE = "checkpoint"
@@ -96,6 +98,8 @@ class _Saved(NamedTuple):
     nested_calls: int  # The number of nested calls so far, which determines the seeds of later ones.
     report_count: int
     last_reports: list[str]
+    files: Any = None  # The archive of what the call has written for `outputs=`.
+    files_checksum: bytes = b""
 
 
 class RunningCall:
@@ -106,11 +110,13 @@ class RunningCall:
         self.is_muted = is_range  # Whether reports are dropped, because no future could show them.
         self.refusal = ""  # The reason why checkpoints are impossible at the moment, or "".
         self.item = 0
+        self.files: CallFiles | None = None
         self.uses_checkpoints = False
         self.report_count = 0
         self._last_reports: deque[str] = deque()
         self._last_reports_bytes = 0
         self._restored_item = 0
+        self._has_restored_files = False
 
     def report(self, text: str) -> None:
         self.report_count += 1
@@ -126,7 +132,9 @@ class RunningCall:
         self._use_checkpoints()
         if self.item < self._restored_item:
             return  # Keep the checkpoint of the later item, which this attempt has yet to reach.
-        saved = (state, self.item, given.nested_count, self.report_count, list(self._last_reports))
+        saved: tuple[Any, ...] = (state, self.item, given.nested_count, self.report_count, list(self._last_reports))
+        if self.files is not None and (files := self.files.for_checkpoint()) is not None:
+            saved += (pickle.PickleBuffer(files), blobs.checksum(files, []))
         try:
             pickled, buffers = by_value.dumps(saved, ResultPickler)
         except Exception as error:
@@ -151,9 +159,16 @@ class RunningCall:
         if piece is None or self.item < self._restored_item:
             return default
         saved = _Saved(*(blobs.read_text(piece) if isinstance(piece, str) else blobs.read_file(piece, own=True))[1])
+        # The client has verified the checkpoint before the node started, but the files go to the user unread.
+        if saved.files is not None and blobs.checksum(saved.files, []) != saved.files_checksum:
+            self._work.log("the checkpoint is damaged, so the call starts from the beginning")
+            return default
         self._restored_item = saved.item
         if saved.item != self.item:
             return default
+        if self.files is not None and saved.files is not None and not self._has_restored_files:
+            self._has_restored_files = True
+            self.files.restore(saved.files)
         given.nested_count = max(given.nested_count, saved.nested_calls)
         if saved.report_count > self.report_count:
             missed = saved.last_reports[self.report_count - saved.report_count :]

@@ -13,7 +13,7 @@ RESOLUTION_NS = 2_000_000_000
 UNSEEN = ".", "__pycache__"  # The starts of the names of hidden files and bytecode, which TaskSprint and Python create.
 
 
-def enter_shared(path: str, inode: int) -> None:
+def enter_shared(path: str, inode: int, warns: bool = True) -> None:
     """Enter the script's directory, or warn if this machine has none or another one under that path.
 
     The machines that mount a shared file system agree on its inode numbers, but not on its device number.
@@ -21,10 +21,12 @@ def enter_shared(path: str, inode: int) -> None:
     with suppress(OSError):
         if os.stat(path).st_ino == inode:
             return os.chdir(path)
-    notices.warn(
-        f"{notices.UNSHARED_DIRECTORY}, {path}, so relative paths do not lead to its files: "
-        "start the script on a shared file system, or send the files with Executor(files=[...])"
-    )
+    if warns:
+        notices.warn(
+            f"{notices.UNSHARED_DIRECTORY}, {path}, so relative paths do not lead to its files: "
+            "start the script on a shared file system, or use Executor(files=[...], outputs=[...])"
+        )
+    return None
 
 
 class JobDirectory:

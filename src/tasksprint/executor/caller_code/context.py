@@ -22,6 +22,7 @@ from tasksprint.executor.caller_code import archives, main_module, spawn
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.executor.caller_code.sender import GlobalsTable, StateSender
 from tasksprint.executor.caller_code.user_modules import UserModules
+from tasksprint.executor.files.outputs import OutputPlans, checked_outputs
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.programs.site_variables import ScriptVariables
@@ -30,6 +31,7 @@ from tasksprint.worker import coverage_measurement, later_variables, settings, w
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters, understood
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
+from tasksprint.worker.outputs.plan import WithOutputs
 from tasksprint.worker.pickling.by_value import Call
 from tasksprint.worker.pickling.given import result as uploaded
 
@@ -66,6 +68,7 @@ class Preparation:
         files: Sequence[str | os.PathLike[str]],
         max_tasks_per_child: int | None,
         state: str = "mirror",
+        outputs: Sequence[str | os.PathLike[str]] = (),
     ) -> None:
         if state not in ("mirror", "spawn"):
             raise ValueError(f'state must be "mirror" or "spawn", not {state!r}')
@@ -83,6 +86,7 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = requirements
         self.files = archives.checked_paths(files)
+        self.outputs = checked_outputs(outputs)
         self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
@@ -92,6 +96,7 @@ class SentContext(NamedTuple):
 
     blob: Blob
     given: dict[int, Any]  # The uploaded data that the context depends on.
+    has_outputs: bool = False
 
 
 class Contexts:
@@ -116,6 +121,7 @@ class Contexts:
         # finished call.
         self._all: list[SentContext] = []
         self._is_outdated = True
+        self._outputs = OutputPlans(preparation.outputs, preparation.files) if preparation.outputs else None
         has_files = preparation.files and not owner.is_local
         self._files = [archives.described(archives.of_files(preparation.files), (), self._store)] if has_files else []
 
@@ -130,6 +136,7 @@ class Contexts:
                 self._setup = self._first_setup()
                 modules = modules.union(*(it.modules for it in self._of_initializer()))
             self._is_outdated |= self.state.update(modules)
+            self._is_outdated |= self._outputs is not None and self._outputs.refresh()
             if self._owner.is_local and (sys.path, _authkey()) != self._local:
                 self._local, self._is_outdated = (list(sys.path), _authkey()), True
             if self._is_outdated:
@@ -152,7 +159,8 @@ class Contexts:
             self._variables = self._owner.give(plain((changes, secrets.token_bytes())))
             calls.insert(0, (later_variables.__name__, "apply", (self._variables.number,), {}))
         if variables and variables.is_directory_shared and not self._files:
-            calls.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
+            where, quiet = (os.getcwd(), os.stat(".").st_ino), {"warns": False} if preparation.outputs else {}
+            calls.append((working_directory.__name__, "enter_shared", where, quiet))
         method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
         if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
             calls.append(("multiprocessing", "set_start_method", (method, True), {}))
@@ -202,16 +210,18 @@ class Contexts:
             has_loggers=bool(setup.loggers),
         )
         path = [os.path.abspath(entry) for entry in path if isinstance(entry, str)]
-        made = plain(Call(understood, Context(setup, path, modules.pinned, packed, authkey, state)))
+        context = Call(understood, Context(setup, path, modules.pinned, packed, authkey, state))
+        has_outputs = self._outputs is not None
+        made = plain(context if self._outputs is None else WithOutputs(context, self._outputs.plan))
         parts = {*chunks, *(part for archive in packed for part in archive.parts)}
         given = given | {it.number: it for each in self._uploads.values() for it in each if it.number in parts}
         given |= {number: it for each in self._of_initializer() for number, it in each.given.items()}
         given |= {self._variables.number: self._variables} if self._variables else {}
         given |= self._of_packages
         if owner.is_temporary or len(made.data) <= INLINE_BYTES:
-            return SentContext(owner.write(made) if owner.is_temporary else made.blob, given)
+            return SentContext(owner.write(made) if owner.is_temporary else made.blob, given, has_outputs)
         shared = owner.log(made) if len(made.data) <= LOGGED_PART_BYTES else owner.give(made)
-        return SentContext(shared.number, {**given, shared.number: shared})
+        return SentContext(shared.number, {**given, shared.number: shared}, has_outputs)
 
     def _store(self, data: bytes) -> tuple[bytes | int, ...]:
         """Upload data unless it is small enough to embed, and return its parts."""
@@ -224,7 +234,7 @@ class Contexts:
         return tuple(part.number for part in self._uploads[key])
 
     def identity(self, digest: Callable[[Pickled, GlobalsTable], str]) -> str:
-        """Return the part of a cache key that covers the initializer, environment, requirements, files and script.
+        """Return the part of a cache key that covers the initializer, environment, requirements, paths and script.
 
         Return "" if the Executor has none of these.
         """
@@ -233,6 +243,7 @@ class Contexts:
         if preparation.environment or preparation.requirements.identity:
             parts.append(repr((sorted(preparation.environment.items()), sorted(preparation.requirements.identity))))
         parts += [archive.digest for archive in self._files]
+        parts += [f"outputs={preparation.outputs}"] if preparation.outputs else []
         return " ".join([*parts, *filter(None, [self.state.identity])])
 
 

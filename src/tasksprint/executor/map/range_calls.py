@@ -15,6 +15,7 @@ from tasksprint.executor.futures import Call, CallOwner, CallRequest
 from tasksprint.executor.map.items import Item
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.pickling.pickles import Pickled, plain
+from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.task_builder import seed_of
 from tasksprint.view.vocabulary import calls_label, tries_text
 from tasksprint.worker.map import ranges
@@ -61,12 +62,15 @@ def range_request(items: Sequence[Item], seed: int, journal: str, limit_s: float
     return replace(shared, arguments=pickled, options=options, journal=journal, limit_s=limit_s, label=label)
 
 
-def apply_outcome(item: Item, outcome: tuple[Any, ...], call: ItemsCall, *, is_local: bool) -> bool:
+def apply_outcome(
+    item: Item, outcome: tuple[Any, ...], call: ItemsCall, files: ReturnedFiles, *, is_local: bool
+) -> bool:
     """Deliver the pickled result or error that `call` produced for one item. Return whether the item has ended.
 
     If the item has not ended, this function has prepared it to be sent again, and the caller must requeue it.
     """
     kind, pickled, buffers = outcome
+    kind, where = kind[:1], kind[1:]
     item.has_run = True
     if kind == ranges.MOVED:
         item.request, item.is_alone = replace(item.request, moved=(call, pickled)), True
@@ -78,11 +82,19 @@ def apply_outcome(item: Item, outcome: tuple[Any, ...], call: ItemsCall, *, is_l
         return False
     if kind != blobs.VALUE and _use_retry(item):
         return False
+    if where:
+        staged = call.files if where == ranges.IN_PIECE else files.stage(buffers.pop())
+        assert staged is not None
+        if (undelivered := files.commit(staged, item)) is not None:
+            item.end(None, undelivered)
+            return True
     try:
         value = unpickling.loads(pickled, buffers)
         error = None if kind == blobs.VALUE else outcomes.exception(value)
     except BaseException as fault:  # Unpickling runs user code, which may raise anything.
         value, error = None, outcomes.unloadable(item, fault)
+    if error is not None:
+        files.explain(error, item)
     item.end(value, error)
     return True
 

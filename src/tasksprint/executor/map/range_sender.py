@@ -267,7 +267,7 @@ class RangeSender:
         for item, outcome in zip(call.items, found, strict=False):
             if type(outcome) is not tuple:
                 item.end(outcome)
-            elif not range_calls.apply_outcome(item, outcome, call, is_local=self._job.is_local):
+            elif not range_calls.apply_outcome(item, outcome, call, self._runner.files, is_local=self._job.is_local):
                 again.append(item)
                 continue
             ended.append(item)

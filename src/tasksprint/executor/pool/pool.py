@@ -33,7 +33,9 @@ else:
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
 GROWING_SLOTS = 1_000  # The number of workers for which a map is divided if the cluster may still grow.
 # The arguments of `Executor` that a Pool passes on.
-EXECUTOR_SETTINGS = ("cluster", "secret_file", "seed", "environment", "requirements", "files", "state", "grace_s")
+EXECUTOR_SETTINGS = (
+    "cluster", "secret_file", "seed", "environment", "requirements", "files", "outputs", "state", "grace_s",
+)  # fmt: skip
 _NO_KEYWORDS: Mapping[str, Any] = MappingProxyType({})
 _unseeded_pools = itertools.count()  # Successive pools draw different numbers, as those of `multiprocessing` do.
 _S = TypeVar("_S")
@@ -53,8 +55,8 @@ class Pool(_StandardPool):
         context: Accepted for compatibility, and ignored.
         address: A `Cluster`, the coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the
             cluster of `tasksprint login`. By default the Pool starts a cluster on this machine.
-        **settings: `cluster`, `secret_file`, `seed`, `environment`, `requirements`, `files`, `state` and `grace_s`, as
-            for `Executor`. The default seed depends on how many Pools the script has created before.
+        **settings: `cluster`, `secret_file`, `seed`, `environment`, `requirements`, `files`, `outputs`, `state` and
+            `grace_s`, as for `Executor`. The default seed depends on how many Pools the script has created before.
 
     Raises:
         BrokenProcessPool: The cluster cannot be reached, or refuses the job.

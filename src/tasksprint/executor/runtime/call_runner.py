@@ -21,6 +21,7 @@ from tasksprint.executor.runtime.fetch_order import FetchOrder
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.limits import ANNOUNCED_BYTES, MIB
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import WITHDRAWN, StartTask
@@ -56,11 +57,12 @@ class CallRunner:
         job: ExecutorJob,
         open_calls: OpenCalls,
         arguments: Arguments,
+        files: ReturnedFiles,
         on_task_end: Callable[[Call[Any], End], None],
         on_broken: Callable[[str], None],
     ) -> None:
         """`on_task_end` sees the end of each of a call's tasks first. `on_broken` gets the initializer's failure."""
-        self._job, self._open, self._arguments = job, open_calls, arguments
+        self._job, self._open, self._arguments, self.files = job, open_calls, arguments, files
         self._observe, self._on_broken = on_task_end, on_broken
         self.cancellation = Cancellation(job, partial(job.thread.post, self._on_withdrawn))
         self.by_task: dict[int, Call[Any]] = {}  # The calls that are on the cluster, by task number.
@@ -106,7 +108,10 @@ class CallRunner:
 
     def _build_task(self, call: Call[Any]) -> StartTask:
         job, is_named = self._job, bool(self._job.settings.name)
-        return task_builder.task_of(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
+        return task_builder.task_of(
+            call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate,
+            may_share=job.is_local or job.is_own,
+        )  # fmt: skip
 
     def _start_task(self, call: Call[Any], task: StartTask) -> None:
         self.by_task[task.task] = call
@@ -177,7 +182,10 @@ class CallRunner:
             call.begun = True
             if call.identity:
                 self._check_cached(call, end)
-            if request is not None and request.stays and "raised" not in end.values:
+            stays = request is not None and request.stays and "raised" not in end.values
+            if self.files.are_in(end, call):
+                self._job.thread.in_background(self._fetch_with_files(call, end, stays=stays))
+            elif stays:
                 self._open.resolve(call, None)
             elif "value" in end.values:
                 self._settle_text(call, end.values["value"])
@@ -233,6 +241,31 @@ class CallRunner:
         waits = is_mapped and end.size > ANNOUNCED_BYTES and not self._job.is_local
         return self._fetch_order.turn(call.number, end.size) if waits else nullcontext()
 
+    async def _fetch_with_files(self, call: Call[Any], end: End, *, stays: bool) -> None:
+        """Deliver the files of a task that has succeeded, and then resolve its future."""
+        piece = None
+        try:
+            async with self._turn(call, end), self._fetch_slots:
+                call.files, piece = await self.files.fetch(end, with_value=not stays)
+                data = None if piece is None else await _in_memory(piece)
+            if call not in self._open.calls:  # It has been killed meanwhile.
+                return
+            # The files of a range belong to its last item, which may have to be retried.
+            is_range = call.request is not None and call.request.journal
+            if not is_range and (error := self.files.commit(call.files, call)) is not None:
+                self._open.reject(call, error)
+            elif piece is None:
+                self._open.resolve(call, None)
+            else:
+                self._settle(call, piece, data)
+        except Exception as error:
+            self._open.reject(call, outcomes.failure(call, str(error)))
+        finally:
+            self.files.discard(call.files)
+            call.files = None
+            if piece is not None and piece.path is not None:
+                piece.path.unlink(missing_ok=True)
+
     def _settle_text(self, call: Call[Any], text: bytes) -> None:
         self._settle(call, Piece(len(text), b"", False, text), None)
 
@@ -246,6 +279,7 @@ class CallRunner:
             self._open.reject(call, outcomes.unloadable(call, fault))
             return
         if kind == blobs.BROKEN:
+            self.files.explain(outcome, "the initializer")
             _logger.critical("Exception in initializer:", exc_info=outcome)
             self._on_broken("the initializer has failed, so no call can be made: " + value[1])
         else:
@@ -272,14 +306,20 @@ async def fetch_copy(calls: CallerJob, end: End, key: str) -> tuple[Piece, memor
     If the piece has a path, the caller must remove that file.
     """
     piece, tries = await calls.results.read_only_piece(end, key, MAP_BYTES), 1
-    while piece.path is not None:
+    while True:
         try:
-            if piece.size > IN_THREAD_BYTES:
-                return piece, await asyncio.to_thread(verified_copy, piece.path, piece)
-            return piece, verified_copy(piece.path, piece)
+            return piece, await _in_memory(piece)
         except OSError:
-            piece.path.unlink(missing_ok=True)
+            if piece.path is not None:
+                piece.path.unlink(missing_ok=True)
             if tries == TRIES:
                 raise
         piece, tries = await calls.results.intact_piece(end, key), tries + 1
-    return piece, memoryview(bytearray(piece.read())) if piece.is_file else None
+
+
+async def _in_memory(piece: Piece) -> memoryview | None:
+    if piece.path is None:
+        return memoryview(bytearray(piece.read())) if piece.is_file else None
+    if piece.size > IN_THREAD_BYTES:
+        return await asyncio.to_thread(verified_copy, piece.path, piece)
+    return verified_copy(piece.path, piece)

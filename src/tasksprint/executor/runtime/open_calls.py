@@ -18,10 +18,17 @@ class OpenCalls:
     """Admits calls, and gives each exactly one outcome.
 
     `on_removed` is called for each admitted call that ends, including internal ones, until the session is broken.
+    `explain` may add a note to a call's exception.
     """
 
-    def __init__(self, owner: CallOwner, thread: SessionThread, on_removed: Callable[[Call[Any]], None]) -> None:
-        self.owner, self._thread, self._on_removed = owner, thread, on_removed
+    def __init__(
+        self,
+        owner: CallOwner,
+        thread: SessionThread,
+        on_removed: Callable[[Call[Any]], None],
+        explain: Callable[[BaseException, object], None],
+    ) -> None:
+        self.owner, self._thread, self._on_removed, self._explain = owner, thread, on_removed, explain
         self.counter = CallCounter()
         # Changed under the lock:
         self.is_closing = False
@@ -62,6 +69,7 @@ class OpenCalls:
         self._finish(call, call.set_result, value)
 
     def reject(self, call: Call[Any], error: BaseException) -> None:
+        self._explain(error, call)
         self._count(call, is_done=False)
         self._finish(call, call.set_exception, error)
 

@@ -15,6 +15,7 @@ from tasksprint.executor.options import prints_to_log
 from tasksprint.view.operations import GIVEN, StartTask
 from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
+from tasksprint.worker.outputs.plan import FILES, WROTE
 
 # Each input of a call is identified by a number. The numbers of the script's own calls and uploaded data are above
 # INPUT. An input that comes from a task for nested calls has the number INPUT minus that task's number.
@@ -27,11 +28,14 @@ STEP_PREFIX = "actor "  # The name of every step of an actor or stream starts wi
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
-def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str) -> StartTask:
+def task_of(
+    call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str, may_share: bool = False
+) -> StartTask:
     """Return the task for a call.
 
     `workers` is the number of calls that can run at a time. On a local cluster, `gate` identifies the file in which the
-    script marks cancelled calls. A worker checks that file before it starts a call.
+    script marks cancelled calls. A worker checks that file before it starts a call. `may_share` says whether the
+    workers may be in the script's directory.
     """
     request = call.request
     assert request is not None
@@ -39,6 +43,7 @@ def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: s
     # Nested calls may become separate tasks only if it is safe to restart the outer call from the beginning.
     stays_whole = is_named or request.identity or options["side_effects"] or options["replicas"] > 1
     stays_whole = stays_whole or options["repeat_actor_calls"]
+    stays_whole = stays_whole or request.context.has_outputs  # The files of nested calls belong to the outer call.
     spreads = workers > 1 and not (stays_whole or request.has_pieces) and (not request.stays or request.is_kept)
     prerequisites = {number: (each.task, getattr(each, "key", "value")) for number, each in inputs.items()}
     moved = None
@@ -63,6 +68,7 @@ def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: s
         "limit_s": request.limit_s,
         "moved": moved,
         "voted": options["quorum"] > 1,
+        "keeps_files": request.context.has_outputs and bool(request.identity) and may_share,
         **label_arguments(f"call {call.number}" if request.label is None else request.label),
     }
     fields = option_encoding.log_fields(options)
@@ -82,6 +88,8 @@ def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: s
             keys += ["left", "inner"]
         if not request.identity:  # The cluster caches only results that have all of the requested pieces.
             keys.append("reported")
+        if request.context.has_outputs:
+            keys += [FILES, WROTE]
     if request.short_s or request.journal:
         keys.append("took_s")
     return StartTask(

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
+from tasksprint.sdk.files import File
 from tasksprint.worker.map.range_journal import Journal
 from tasksprint.worker.pickling import blobs
 
@@ -23,6 +24,9 @@ from tasksprint.worker.pickling import blobs
 # over to the cluster. For MOVED, the number of groups of nested calls is stored in place of a pickle. ALONE
 # means that the call was aborted because it uses checkpoints, for which it needs a task of its own.
 UNFIT, MOVED, ALONE = "u", "m", "a"
+# If an item has written files for `outputs=`, one of these letters follows its kind. Their archive is then the last
+# buffer, or else a piece of the range's result, in which case the range ends with that item.
+IN_BUFFER, IN_PIECE = "b", "p"
 # A range (a task that runs several items of a `map`) stops once its results total this many bytes.
 RESULT_BYTES = 1 << 20
 
@@ -44,7 +48,8 @@ def run(
         outcome = run_item(seed, arguments)
         if type(outcome) is tuple:
             kind, pickled, buffers = outcome
-            if kind in (MOVED, ALONE) or total + len(pickled) + sum(each.nbytes for each in buffers) > RESULT_BYTES:
+            is_last = kind in (MOVED, ALONE) or kind[1:] == IN_PIECE
+            if is_last or total + len(pickled) + sum(each.nbytes for each in buffers) > RESULT_BYTES:
                 return [*outcomes, _without_copies(*outcome)]
             # The buffers are copied, because the next item may write to the same memory.
             outcome = kind, pickled, [bytes(each) if each.readonly else bytearray(each) for each in buffers]
@@ -56,6 +61,18 @@ def run(
         if not journal.add(record) or total > RESULT_BYTES:
             break
     return outcomes
+
+
+def with_files(outcome: Any, archive: bytes | File) -> Any:
+    """Return an item's outcome with the files that it has written."""
+    if not archive:
+        return outcome
+    if type(outcome) is not tuple:
+        outcome = blobs.VALUE, *blobs.dumps_simple(blobs.out_of_band(outcome))
+    kind, pickled, buffers = outcome
+    if isinstance(archive, File):
+        return kind + IN_PIECE, pickled, buffers
+    return kind + IN_BUFFER, pickled, [*buffers, memoryview(archive)]
 
 
 def _without_copies(kind: str, pickled: Any, buffers: blobs.Buffers) -> tuple[Any, ...]:

@@ -20,7 +20,7 @@ REPEATED_NUMBERS = (
     "the calls of this Executor draw the same random numbers as those of an earlier one, because both use the default "
     "seed: give each Executor its own seed=, or seed=None for a new one in every run"
 )
-# These two are logged. Such a file is often harmless, so it must not fail the call where warnings are errors.
+# These three are logged. Such a file is often harmless, so it must not fail the call where warnings are errors.
 FILES_ARE_DELETED = (
     "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
     "to keep such a file, give it an absolute path on a shared file system, or return its content"
@@ -29,6 +29,8 @@ MODULES_ARE_DELETED = (
     "a worker has written a file in its copy of your modules, which is deleted when the job ends: "
     "to keep such a file, use a path on a shared file system instead of __file__, or return its content"
 )
+OUTPUT_IS_LOST = "an output does not reach the script as it should"
+NAMING = "\0"  # In a notice about files, it precedes the path of the first one.
 UNSHARED_DIRECTORY = "some machines do not share the script's working directory"
 OTHER_VERSION = "calls may give other results than the script would, because a package differs"
 # All other notices come from the mirror. Scripts of earlier releases read them too, so a notice can only be a text.
@@ -83,14 +85,14 @@ def attach(value: Any, drawn_seed: int | None = None) -> Any:
 def attach_to_error(error: BaseException) -> None:
     """Add the pending warnings to a call's exception, which they may explain."""
     for text in _take(has_raised=True, keeps=True):
-        if text not in getattr(error, "__notes__", ()):
-            BaseException.add_note(error, text)
+        if _shown(text) not in getattr(error, "__notes__", ()):
+            BaseException.add_note(error, _shown(text))
 
 
 def issue_here() -> None:
     """Print the pending warnings in this process, for an outcome whose pickle must not change."""
     for text in _take(has_raised=False):
-        print(PRINTED + text, file=sys.stderr)
+        print(PRINTED + _shown(text), file=sys.stderr)
 
 
 def _take(*, has_raised: bool, keeps: bool = False) -> list[str]:
@@ -123,7 +125,8 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
             warn(text)
         return value
     # The warning about a written file appears only once, although each worker may name a different file.
-    keyed = [(f"{sender} {MODULES_ARE_DELETED if it.startswith(MODULES_ARE_DELETED) else it}", it) for it in texts]
+    kinds = (MODULES_ARE_DELETED if it.startswith(MODULES_ARE_DELETED) else it.partition(NAMING)[0] for it in texts)
+    keyed = [(f"{sender} {kind}", text) for kind, text in zip(kinds, texts, strict=True)]
     if drawn_seed is not None and _drawn.get(drawn_seed, sender) != sender:
         keyed.append((REPEATED_NUMBERS, REPEATED_NUMBERS))
     elif drawn_seed is not None and len(_drawn) < SEEDS_KEPT:
@@ -134,8 +137,8 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
         _known.add(key)
         if text.startswith(OTHER_VERSION) and (listener := version_listeners.get(sender)) and listener(text):
             continue
-        if text.startswith((FILES_ARE_DELETED, MODULES_ARE_DELETED)):
-            _log(text)
+        if text.startswith((FILES_ARE_DELETED, MODULES_ARE_DELETED, OUTPUT_IS_LOST)):
+            _log(_shown(text))
             continue
         try:
             warn_user(text, RuntimeWarning if text.startswith(_NOT_OF_MIRROR) else MirrorWarning)
@@ -144,6 +147,14 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
                 raise
             _log(text)
     return value
+
+
+def _shown(text: str) -> str:
+    """Return a notice as the user reads it. Scripts of earlier releases recognize FILES_ARE_DELETED by its words."""
+    text, _, path = text.partition(NAMING)
+    if text == FILES_ARE_DELETED:
+        text = f"{text.partition(':')[0]}: to keep such a file, name it or its directory in outputs=[...]"
+    return f"{text} (the path is {path!r})" if path else text
 
 
 def _log(text: str) -> None:

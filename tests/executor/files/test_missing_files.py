@@ -1,0 +1,79 @@
+"""The advice for a call that has missed a file, with the exceptions that real libraries raise."""
+
+import os
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from tasksprint.executor.files.missing import MissingFiles
+
+
+@pytest.fixture
+def advice(tmp_path, monkeypatch):
+    """Return a function that runs a call in an empty directory, and returns the script's advice for its exception."""
+    script, worker = tmp_path / "script", tmp_path / "jobs/1/work"
+    for folder in (script / "my data", script / "data", script / "thumbs", worker):
+        folder.mkdir(parents=True)
+    for name in ("my data/a b.csv", "data/a.csv", "../outside.csv"):
+        (script / name).touch()
+
+    def run(call, files=()):
+        monkeypatch.chdir(worker)
+        with pytest.raises(Exception) as raised:
+            call()
+        monkeypatch.chdir(script)
+        return MissingFiles([script / each for each in files], []).advice(raised.value)
+
+    return run
+
+
+def wrapped(path):
+    try:
+        os.stat(path)
+    except OSError as error:
+        raise RuntimeError("bad configuration") from error
+
+
+def checked(path):
+    raise ValueError(f"The image '{path}' does not exist.")
+
+
+def asserted(path):
+    raise AssertionError(path)
+
+
+READERS = [open, asserted, lambda path: Path(path).resolve().read_text(), wrapped, checked]
+READERS += [lambda path: import_module("numpy").loadtxt(path), lambda path: import_module("numpy").load(path)]
+
+
+@pytest.mark.parametrize("read", READERS)
+@pytest.mark.parametrize("path", ["data/a.csv", "./data/a.csv", "my data/a b.csv"])
+def test_the_advice_has_the_files_to_write(advice, read, path):
+    assert f"files=['thumbs', {Path(path).parts[0]!r}]" in advice(lambda: read(path), ["thumbs"])
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("module", "name"), [("pandas", "read_csv"), ("pyarrow.csv", "read_csv")])
+def test_the_errors_of_other_libraries(advice, module, name):
+    read = getattr(pytest.importorskip(module), name)
+    assert "files=['data']" in advice(lambda: read("data/a.csv"))
+
+
+def test_a_missing_directory_for_a_new_file_leads_to_outputs(advice):
+    assert "outputs=['thumbs']" in advice(lambda: Path("thumbs/a.png").touch())
+
+
+def test_a_file_outside_the_working_directory_arrives_under_its_name(advice, tmp_path):
+    assert f"files=['{tmp_path}/outside.csv'], and open it as 'outside.csv'" in advice(
+        lambda: os.stat("../outside.csv")
+    )
+
+
+@pytest.mark.parametrize("call", [lambda: os.stat("nowhere.csv"), lambda: int("data/a.csv"), lambda: checked("data")])
+def test_other_errors_get_no_advice(advice, call):
+    assert advice(call) == ""
+
+
+def test_a_file_that_was_sent_is_not_blamed(advice):
+    assert advice(lambda: asserted("data/a.csv"), ["data"]) == ""
