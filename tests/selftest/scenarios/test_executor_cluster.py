@@ -5,14 +5,14 @@ import pytest
 from tests.selftest.seeds import find
 
 from tasksprint.selftest.campaign import run_seed
-from tasksprint.selftest.executor_programs.generator import KINDS, NAMED
+from tasksprint.selftest.executor_programs.generator import KINDS, NAMED, OUTPUTS
 from tasksprint.selftest.plant_registry import EXECUTOR
 from tasksprint.selftest.scenarios.executor_cluster import ExecutorCluster
 from tasksprint.sim.lockstep.guest_process import SERVER
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("kind", [*KINDS, NAMED])
+@pytest.mark.parametrize("kind", [*KINDS, NAMED, OUTPUTS])
 def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     outcome = run_seed(3, about=(EXECUTOR, kind))
     assert outcome.ok, outcome.failure

@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.runtime import stored_data
-from tasksprint.selftest.executor_programs.generator import NAMED
+from tasksprint.selftest.executor_programs.generator import NAMED, OUTPUT_FOLDER, OUTPUTS
 from tasksprint.sim.lockstep.guest import simulator
 
 STEPS = (6, 24)  # The range of the number of steps in a program.
@@ -50,8 +50,10 @@ def outcome(compute: Callable[..., Any], *arguments: Any) -> Any:
 class Program:
     """The state of a running program."""
 
-    def __init__(self, seed: int, rng: Random, executor: Executor, scaled: Callable[[int], int]) -> None:
-        self.seed = seed  # The seed of the Executor.
+    def __init__(
+        self, seed: int, rng: Random, executor: Executor, scaled: Callable[[int], int], kinds: Sequence[str]
+    ) -> None:
+        self.seed, self.kinds = seed, kinds  # The seed is that of the Executor too.
         self.random, self.executor = rng, executor
         self.scaled = scaled  # A function of the script itself.
         self.state: dict[str, Any] = {}  # What the steps of a kind keep for its later steps.
@@ -132,10 +134,11 @@ def run(seed: int, kinds: Sequence[str], scaled: Callable[[int], int]) -> None:
         "max_workers": rng.choice((None, None, None, 1, 4)),
         "environment": rng.choice(({}, {}, {}, {"SIMULATED": "1"})),  # A node restarts itself to set a variable.
         "max_tasks_per_child": rng.choice((None,) * 11 + (10,)),
+        "outputs": [OUTPUT_FOLDER] if OUTPUTS in kinds else [],
     }
     name = NAMED if NAMED in kinds else ""
     with Executor("simulated:1", name=name, seed=seed, grace_s=GRACE_S, **options) as executor:
-        Program(seed, rng, executor, scaled).run([each for kind in kinds for each in _steps[kind]])
+        Program(seed, rng, executor, scaled, kinds).run([each for kind in kinds for each in _steps[kind]])
         if name:
             simulator.send("finished")
             simulator.flush()

@@ -16,6 +16,8 @@ from tasksprint.submitter.caller_results import CallerResults
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire import node_protocol
 from tasksprint.worker.map import range_journal
+from tasksprint.worker.outputs.call_files import CallFiles
+from tasksprint.worker.outputs.workspace import Workspace
 
 
 @plant(EXECUTOR, "maps")
@@ -95,3 +97,28 @@ def fetch_not_repeated(patch: Patch) -> None:
         raise ClusterError("the client does not answer")
 
     patch.set(CallerResults, "_fetch", give_up)
+
+
+@plant(EXECUTOR, "outputs")
+def failed_attempt_leaves_files(patch: Patch) -> None:
+    """A worker keeps the files of an attempt, so the next attempt appends to them."""
+    patch.set(Workspace, "undo", Workspace.accept)
+
+
+@plant(EXECUTOR, "outputs")
+def checkpoint_without_files(patch: Patch) -> None:
+    """A call that resumes from a checkpoint lacks the files that it had written before."""
+    patch.set(CallFiles, "for_checkpoint", lambda self: None)
+
+
+@plant(EXECUTOR, "outputs")
+def files_of_another_attempt(patch: Patch) -> None:
+    """A call gets the value from the log, and the files of the attempt that has recomputed its result."""
+
+    def make(of_one_attempt: Callable[..., Any]) -> Callable[..., Any]:
+        async def singly(self: CallerResults, end: Any, keys: Sequence[str]) -> dict[str, Any]:
+            return {key: (await of_one_attempt(self, end, [key]))[key] for key in keys}
+
+        return singly
+
+    patch.wrap(CallerResults, "of_one_attempt", make)
