@@ -93,7 +93,7 @@ class ReturnedFiles:
             self._delivery.close()
         failures, self._failures = self._failures, []
         if failures and all(error.__traceback__ is None for error, _ in failures):  # None has been raised.
-            _logger.warning("calls have failed, and the script has not asked for their results: %s", failures[0][1])
+            _logger.warning("calls have failed: %s", failures[0][1])
 
     def record(self, error: BaseException, description: str) -> None:
         """Remember a failure that `close` may have to warn of. Any thread may call this."""
