@@ -318,6 +318,14 @@ JOBS_KEPT: Final = 100
 JOB_IDS_KEPT: Final = 10_000
 
 
+def part_bytes(size: int) -> int:
+    """Return the size of the parts of an upload, each of which is a task, so that there are at most about 2,048.
+
+    It changes only when the upload's size doubles, because parts of another size cannot be reused.
+    """
+    return max(CHUNK_BYTES, 1 << (size // 2_048).bit_length())
+
+
 def extra_timeout_ms(stretch: int) -> int:
     """Return how much longer every client's timeout is while heartbeats are `stretch` times as far apart."""
     return (stretch - 1) * CLIENT_TIMEOUT_MIN_MS

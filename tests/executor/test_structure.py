@@ -10,8 +10,9 @@ import tasksprint.executor
 
 PACKAGE = Path(tasksprint.executor.__file__).parent
 ATTRIBUTES_MAX = 20
-# The private members of other libraries: sys, namedtuple, the standard executors, cloudpickle and joblib.
+# The private members of other libraries: sys, namedtuple, the standard executors, cloudpickle, joblib and zipfile.
 FOREIGN = {
+    "_compresslevel",
     "_replace",
     "_broken",
     "_make_function",

@@ -46,3 +46,14 @@ def test_results_give_way_when_the_disk_fills_up(tmp_path, result, monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=SIZE))
     cache.make_room()
     assert keys(tmp_path) == b"bc"
+
+
+def test_uploads_get_only_the_space_that_results_leave(tmp_path, result):
+    cache = opened(tmp_path, 3 * SIZE)
+    assert cache.put(b"a", result)
+    assert all(cache.put(key, result, is_upload=True) for key in (b"x", b"y", b"z"))
+    assert keys(tmp_path) == b"ayz"
+    cache = opened(tmp_path, 3 * SIZE)
+    assert all(cache.put(key, result) for key in (b"b", b"c"))
+    assert not cache.put(b"x", result, is_upload=True)
+    assert keys(tmp_path) == b"abc"

@@ -33,6 +33,7 @@ from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.fetch_queue import FetchQueue
 from tasksprint.client.data.fetch_server import FetchServer
 from tasksprint.client.data.integrity import IntegrityChecker
+from tasksprint.client.data.joined_uploads import join
 from tasksprint.client.data.output_store import OutputStore
 from tasksprint.client.data.permits import Permits
 from tasksprint.client.data.result_builder import ResultBuilder
@@ -57,6 +58,7 @@ from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import EffectLoop, Identity, Link, Server
 from tasksprint.transport.dialer import call_back
 from tasksprint.view.client_changes import CACHED
+from tasksprint.view.operations import GIVEN
 from tasksprint.wire import messages as wire
 from tasksprint.wire import node_protocol
 from tasksprint.wire.results import Piece, Result, result_digest
@@ -148,7 +150,7 @@ class Agent:
             effects.SendCoordinator: self._do_send,
             effects.StartNode: self._do_start_node,
             effects.Run: self._do_run,
-            effects.TakeGiven: lambda effect: self.uploads.take(effect),
+            effects.TakeGiven: lambda it: self.spawn(join(self, it)) if it.parts else self.uploads.take(it),
             effects.CopyResult: lambda effect: self.copier.copy(effect),
             effects.RestoreResult: self._do_restore,
             effects.CancelRun: self._do_cancel,
@@ -495,7 +497,7 @@ class Agent:
         result = Result(result_digest(pieces), pieces, size, read, run_us)
         self.logs.ended(attempt_id, result.digest)
         if (attempt := self.core.live(attempt_id)) is not None and needs_caching(attempt, result):
-            attempt.is_cached = self.cache.put(attempt.assign.cache_key, result)
+            attempt.is_cached = self.cache.put(attempt.assign.cache_key, result, attempt.assign.name == GIVEN)
         self.core.result_made(attempt_id, result, self.now_ms())
         if attempt is not None:
             self.fetch_server.made(attempt, result)

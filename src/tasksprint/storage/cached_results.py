@@ -3,6 +3,9 @@
 Each result has a directory `KEY.SIZE.RANDOM`, with a hard link to each of its files and a list of its pieces. The
 directory's modification time records its last use. Nothing is synced, and nothing here is trusted: the coordinators
 name the digest that they expect, and a file is verified like any result that was not hashed recently.
+
+The parts of uploads are kept here too, with UPLOAD after their names. They are cheaper to replace than results, so they
+only get the space that the results leave.
 """
 
 from __future__ import annotations
@@ -27,8 +30,9 @@ from tasksprint.wire.results import Piece, Result, piece_digest, result_digest
 LEAST_BYTES = 64 * KIB  # A result counts as at least this large, which bounds the number of directories.
 ROOM_CHECK_S = 1.0
 PIECES = "pieces"
+UPLOAD = ".upload"
 
-_NAME = re.compile(r"([0-9a-f]+)\.(\d+)\.[0-9a-f]+")
+_NAME = re.compile(rf"([0-9a-f]+)\.(\d+)\.[0-9a-f]+(\{UPLOAD})?")
 _decode = msgspec.msgpack.Decoder(list[LoggedPiece]).decode
 
 
@@ -43,7 +47,8 @@ class CachedResults:
     def __init__(self, folder: Path, budget: int, remover: Remover, clock: Callable[[], float]) -> None:
         self._folder, self._budget, self._remover, self._clock = folder, budget, remover, clock
         self._entries: OrderedDict[str, _Entry] = OrderedDict()  # By key, least recently used first.
-        self._size = 0
+        self._uploads: OrderedDict[str, int] = OrderedDict()  # The sizes of those that are uploads, in the same order.
+        self._size = self._uploads_size = 0
         self._checked_s = clock()
         for _, name in sorted(_directories(folder)):
             if found := _NAME.fullmatch(name):
@@ -51,14 +56,14 @@ class CachedResults:
         if self._entries:
             self._evict(self._limit())
 
-    def put(self, key: bytes, result: Result) -> bool:
+    def put(self, key: bytes, result: Result, is_upload: bool = False) -> bool:
         """Keep a result in place of any other with this key. Return False if it does not fit or cannot be written."""
         self._remove(key.hex())
         size, limit = max(result.size, LEAST_BYTES), self._limit()
-        if size > limit:
+        if size > limit - (self._size - self._uploads_size if is_upload else 0):
             return False
         self._evict(limit - size)
-        folder = self._folder / f"{key.hex()}.{size}.{secrets.token_hex(4)}"
+        folder = self._folder / f"{key.hex()}.{size}.{secrets.token_hex(4)}{UPLOAD * is_upload}"
         try:
             _write(result, folder)
         except OSError:
@@ -78,6 +83,8 @@ class CachedResults:
             if result_digest(pieces) == digest:
                 os.utime(folder)
                 self._entries.move_to_end(key.hex())
+                if key.hex() in self._uploads:
+                    self._uploads.move_to_end(key.hex())
                 return Result(digest, pieces, sum(piece.size for piece in pieces.values()))
         self._remove(key.hex())
         return None
@@ -98,15 +105,19 @@ class CachedResults:
         self._remove(key)
         self._entries[key] = entry
         self._size += entry.size
+        if entry.name.endswith(UPLOAD):
+            self._uploads[key] = entry.size
+            self._uploads_size += entry.size
 
     def _remove(self, key: str) -> None:
         if (entry := self._entries.pop(key, None)) is not None:
             self._size -= entry.size
+            self._uploads_size -= self._uploads.pop(key, 0)
             self._remover.remove([self._folder / entry.name])
 
     def _evict(self, size: int) -> None:
         while self._size > size:
-            self._remove(next(iter(self._entries)))
+            self._remove(next(iter(self._uploads or self._entries)))
 
 
 def _directories(folder: Path) -> list[tuple[int, str]]:

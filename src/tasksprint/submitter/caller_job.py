@@ -270,6 +270,12 @@ class CallerJob:
         while the upload is still running. `ends` reports the upload's task once the cluster has the data. A source file
         must not change while it is needed. If it holds a piece that was `fetched`, it is not hashed again.
         """
+        piece, task = await self.stored(source, fetched), self.next_task
+        self._start_upload(piece, self._uploads.add(self.job_id, task, piece))
+        return task, "value"
+
+    async def stored(self, source: Path | bytes, fetched: Piece | None = None) -> Piece:
+        """Keep data in a private file, from which it can be uploaded. Raises OSError."""
         piece_of = summed_file if self.is_temporary else digest_file
         if fetched is not None:
             piece = _store_upload(source, self.results.new_file(), partial(_copy_of, fetched))
@@ -277,10 +283,28 @@ class CallerJob:
             piece = _store_upload(source, self.results.new_file(), piece_of)
         else:
             piece = await self._loop.run_in_executor(None, _store_upload, source, self.results.new_file(), piece_of)
-        task = self.next_task
-        arguments = given_arguments(piece.digest, self._uploads.add(self.job_id, task, piece))
-        self.start(StartTask(task, GIVEN, arguments, cores=0, retries=limits.RETRIES_MAX))
-        return task, "value"
+        return piece
+
+    def upload_kept(self, piece: Piece, client: str) -> int:
+        """Upload a stored piece, preferably to `client`, unless the cluster has kept it. Return its task."""
+        self._uploads.add_kept(self.next_task, piece)
+        return self._start_upload(piece, client, cache=piece.digest.hex())
+
+    def upload_joined(self, whole: Piece, parts: Sequence[int]) -> int:
+        """Have a client join the uploads `parts` into `whole`, and return that task.
+
+        Legacy: a client of release 0.5 ignores the parts, and fetches the whole.
+        """
+        self._uploads.add_joined(self.next_task, whole, parts)
+        task = self._start_upload(whole, "", prerequisites=[(part, "value") for part in parts])
+        for part in parts:  # Their data stays here, because the cluster asks for it again if it loses the whole.
+            self._add(Release(part))
+        return task
+
+    def _start_upload(self, piece: Piece, client: str, **fields: Any) -> int:
+        task, arguments = self.next_task, given_arguments(piece.digest, client)
+        self.start(StartTask(task, GIVEN, arguments, cores=0, retries=limits.RETRIES_MAX, **fields))
+        return task
 
     # --- sending ------------------------------------------------------------------------------------------
 
@@ -381,7 +405,7 @@ class CallerJob:
             for withdrawn in self._withdrawals.values():
                 withdrawn.update(end.task for end in message.ends if end.error == WITHDRAWN)
             for end in message.ends if self._uploads.busy else ():
-                self._uploads.ended(end.task)
+                self._uploads.ended(end.task, end.attempt)
             if not self._unacknowledged_bytes:
                 self._loop.call_later(ACK_DELAY_MS / 1000, self._acknowledge_events)
             self._unacknowledged_bytes += size

@@ -19,15 +19,16 @@ class ClientList:
 
     def __init__(self, query: Callable[[queries.Query], Awaitable[Any]]) -> None:
         self._query = query
-        self._rows: dict[str, dict[str, Any]] = {}
+        self.rows: dict[str, dict[str, Any]] = {}
         self.autoscaler: dict[str, Any] = {}  # The status of the cluster's autoscaler, if it has one.
+        self.rules = 0  # The version of the rules in force, once it is known.
         self._asking = asyncio.Lock()
-        self._sent = self._answered = 0  # The numbers of the latest query, and of the one that `_rows` comes from.
+        self._sent = self._answered = 0  # The numbers of the latest query, and of the one that `rows` comes from.
         self._asked_s = -math.inf
 
     @property
     def interval_s(self) -> float:
-        return REFRESH_S * stretch_for(len(self._rows))
+        return REFRESH_S * stretch_for(len(self.rows))
 
     async def get(self, *, fresh: bool = False) -> dict[str, dict[str, Any]]:
         """Return the status of each client by id. A `fresh` list is requested after this call. Raises ClusterError."""
@@ -37,10 +38,11 @@ class ClientList:
             if now_s >= self._asked_s + self.interval_s or (fresh and self._answered <= earlier):
                 self._sent += 1
                 status = await self._query(queries.ClusterStatus())
-                self._rows = {row["client"]: row for row in status["clients"]}
+                self.rows = {row["client"]: row for row in status["clients"]}
                 self.autoscaler = status.get("autoscaler", {})
+                self.rules = status.get("coordinator", {}).get("rules", 0)
                 self._answered, self._asked_s = self._sent, now_s
-        return self._rows
+        return self.rows
 
     async def ask_each(
         self,

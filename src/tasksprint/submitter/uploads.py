@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Sequence
 
 from msgspec import Struct
 
@@ -22,7 +23,8 @@ from tasksprint.storage.result_store import is_whole
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link, LinkError, connect_once
 from tasksprint.wire import messages as wire
-from tasksprint.wire.results import Piece
+from tasksprint.wire.content import piece_checksum
+from tasksprint.wire.results import FilePart, Piece
 
 UNCONFIRMED_BYTES = 8 * MIB  # Offers bring no data while this much has been sent for uploads that have not ended.
 EARLY_MAX = 64  # The maximum number of uploads per burst that are offered before their tasks are placed.
@@ -57,6 +59,8 @@ class Uploads:
         # The connection on which the data of each pending upload has been sent with an offer, and its size.
         self._sent: dict[int, tuple[Link, int]] = {}
         self._offered_bytes = 0
+        self._kept: set[int] = set()  # The uploads that the cluster may have from an earlier job.
+        self._parts: dict[int, Sequence[int]] = {}  # The parts of each upload that a client joins.
 
     @property
     def bytes_sent(self) -> int:
@@ -84,13 +88,21 @@ class Uploads:
         self._offer(client, task, 0)
         return client.id
 
+    def add_kept(self, task: int, piece: Piece) -> None:
+        """Make data available that the cluster may still have, so that it is offered only on request."""
+        self.pieces[task], self._pending[task] = piece, EARLY_MAX
+        self._kept.add(task)
+
+    def add_joined(self, task: int, whole: Piece, parts: Sequence[int]) -> None:
+        self.pieces[task], self._pending[task], self._parts[task] = whole, EARLY_MAX, parts
+
     def ask(self, job_id: str, wanted: wire.UploadRequest) -> bool:
         """Offer a task's data to the client that waits for it. Return False if this process has no intact copy."""
         piece = self.pieces.get(wanted.task)
         if piece is None:
             return False
         # A client on this machine links the file without hashing it, and may have just found its link damaged.
-        if wanted.attempt > 1 and piece.path is not None and not is_whole(piece):
+        if wanted.attempt > 1 and wanted.task not in self._parts and not _is_intact(piece):
             _logger.error("%(path)s is missing or damaged, so the calls that need it fail", {"path": piece.path})
             self.forget(wanted.task)
             return False
@@ -106,16 +118,17 @@ class Uploads:
             client.connecting = asyncio.get_running_loop().create_task(self._connect(client))
         return True
 
-    def ended(self, task: int) -> None:
+    def ended(self, task: int, attempt: int = 1) -> None:
         """Stop offering the data of an upload task that has ended, if the offer is for the task's first attempt.
 
         An offer for a later attempt is kept. The client may have lost the data after the task ended, and the cluster
-        then started the later attempt to upload the data again.
+        then started the later attempt to upload the data again. If the task has ended by a hit in the cache, even
+        the first attempt is such a later one, so `attempt`, whose result the cluster holds, decides for kept data.
         """
         self._pending.pop(task, None)
         self._sent.pop(task, None)
         for client in self._clients.values():
-            if client.wanted.get(task) == 1:
+            if client.wanted.get(task) == (attempt if task in self._kept else 1):
                 del client.wanted[task]
 
     def _withdraw(self, task: int) -> None:
@@ -126,8 +139,11 @@ class Uploads:
         """Delete a task's data, which will not be requested again."""
         self.ended(task)
         self._withdraw(task)
+        self._kept.discard(task)
+        for part in self._parts.pop(task, ()):
+            self.forget(part)
         piece = self.pieces.pop(task, None)
-        if piece is not None and piece.path is not None:
+        if piece is not None and piece.path is not None and not isinstance(piece, FilePart):
             piece.path.unlink(missing_ok=True)
 
     def close(self) -> None:
@@ -161,7 +177,7 @@ class Uploads:
     def _offer(self, client: _Client, task: int, attempt: int) -> None:
         assert client.link is not None
         piece = self.pieces[task]
-        path = str(piece.path) if self.names_files else ""
+        path = str(piece.path) if self.names_files and not isinstance(piece, FilePart) else ""
         data = None if path and client.link.near else self._data_to_bring(client, client.link, task)
         offer = wire.Offer(self._job_id, task, attempt, path, piece.size, piece.digest, piece.checksum, data)
         client.link.send(wire.encode(offer))
@@ -205,3 +221,11 @@ class Uploads:
                 client.outgoing.send(message.request, piece.digest, piece, offset=message.offset)
             else:
                 client.outgoing.gone(message.request, "lost", "the caller does not have it any more")
+
+
+def _is_intact(piece: Piece) -> bool:
+    if not isinstance(piece, FilePart):
+        return piece.path is None or is_whole(piece)
+    with contextlib.suppress(OSError):
+        return piece_checksum(piece.read()) == piece.checksum
+    return False

@@ -27,7 +27,7 @@ from tasksprint.storage.disk import read_cached
 from tasksprint.transfer.plan import Route, pack
 from tasksprint.transport import Link
 from tasksprint.wire import messages as wire
-from tasksprint.wire.results import Piece
+from tasksprint.wire.results import FilePart, Piece
 
 LARGE_AT_ONCE = 8  # The maximum number of multi-chunk pieces in progress on one connection.
 PACKED_FROM_BYTES = 16 * limits.KIB  # Chunks smaller than this are not compressed.
@@ -77,7 +77,8 @@ class PieceSender:
         if self._source < 0:
             assert piece.path is not None
             self._source = os.open(piece.path, os.O_RDONLY)
-        data = os.pread(self._source, size, self._at) if waits else read_cached(self._source, size, self._at)
+        at = self._at + (piece.start if isinstance(piece, FilePart) else 0)
+        data = os.pread(self._source, size, at) if waits else read_cached(self._source, size, at)
         if data is None:
             return False
         if len(data) < size:

@@ -109,6 +109,7 @@ class Rules:
     finds_own_former_keys: bool = _since(9)  # A call's former cache key also finds the entries of the job's owner.
     # A client that returns as the same process does not count against its tasks, which wait for that before they fail.
     acquits_stalled_clients: bool = _since(9)
+    paces_upload_parts: bool = _since(9)  # A job has only a few of the cached parts of its uploads assigned at a time.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

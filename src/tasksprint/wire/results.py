@@ -51,6 +51,18 @@ class Piece(Struct, gc=False):
         return self.path.read_bytes()
 
 
+class FilePart(Piece, gc=False):
+    """A piece that consists of the `size` bytes from `start` on in the file at `path`. Only a caller has such."""
+
+    start: int = 0
+
+    def read(self) -> bytes:
+        assert self.path is not None
+        with self.path.open("rb") as file:
+            file.seek(self.start)
+            return file.read(self.size)
+
+
 class Result(Struct, gc=False):
     """A task's result: its pieces by key, and a digest of all of them."""
 

@@ -331,7 +331,7 @@ def size_of(option: str, text: str | None) -> int:
     metavar="SIZE",
     envvar="TASKSPRINT_CACHE",
     show_envvar=True,
-    help="The disk space for large results of cached calls. With 0, none are kept.  [default: 10G]",
+    help="The disk space for large results of cached calls, and for uploads. With 0, none are kept.  [default: 10G]",
 )
 @click.option(
     "--gpus",

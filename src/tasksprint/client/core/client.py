@@ -379,7 +379,8 @@ class ClientCore:
         # with the coordinators.
         attempt.state = AttemptState.SENT
         info = self.jobs[attempt.assign.job].info
-        self._effects.append(effects.TakeGiven(*attempt.id, info.job_id, info.owner, attempt.assign.args))
+        parts = list(effects.Inputs(attempt.prerequisites, attempt.inputs)) or ()
+        self._effects.append(effects.TakeGiven(*attempt.id, info.job_id, info.owner, attempt.assign.args, parts))
 
     def fail(self, attempt: AttemptRecord, kind: str, error: str) -> None:
         """End the attempt and send a `Failed` report of the given kind.

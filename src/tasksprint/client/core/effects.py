@@ -116,6 +116,7 @@ class TakeGiven(BaseEffect, frozen=True, gc=False):
     job_id: str
     owner: str = ""  # The user who owns the job.
     args: bytes = b""  # The task's arguments.
+    parts: Sequence[Input] = ()  # The task's inputs. If there are any, the data is their concatenation.
 
 
 class CopyResult(BaseEffect, frozen=True, gc=False):

@@ -119,6 +119,10 @@ class IntegrityChecker:
         else:
             on_intact()
 
+    def failed(self, attempt_id: AttemptId, on_intact: Callable[[], None]) -> None:
+        """Verify the input files of an attempt that has failed without a node. Call `on_intact` if none is corrupt."""
+        self.check(self._input_files(attempt_id), partial(self._handle_check, attempt_id, on_intact))
+
     def saved(self, attempt_id: AttemptId, on_intact: Callable[[], None]) -> None:
         """Verify the attempt's input files after it saved a checkpoint. Call `on_intact` if no file is corrupt."""
         files = self._input_files(attempt_id)

@@ -341,7 +341,7 @@ def end_of(machine: Machine, job: JobState, event: Event) -> wire.CallEnd:
     task = job.tasks.get(event.task)
     state = "given" if event.name == GIVEN and event.kind == "task_done" else KINDS[event.kind]
     size, client = (task.size, task.holders[0] if task.holders else "") if task is not None else (0, "")
-    has_more = state == "done" and size > sum(map(len, event.values.values()))
+    has_more = state in ("done", "given") and size > sum(map(len, event.values.values()))
     attempt, holders = machine.held(job.number, event.task) if has_more else (0, [])
     source = (attempt, holders[0][1]) if holders else (0, "")
     is_cached = task is not None and bool(task.identity) and result_cache.is_on_client(machine.world, job, task)

@@ -1,4 +1,4 @@
-"""ZIP archives of the user's packages and of `Executor(files=...)`, for machines that cannot see these files."""
+"""ZIP archives of the user's packages, for machines that cannot see these files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import logging
 import os
 import sys
 import zipfile
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -21,7 +21,7 @@ from tasksprint.worker.caller_code.user_code import Archive
 PACKAGE_BYTES = 64 * MIB  # If a package is larger than this, its data files are left out and only its code is sent.
 PACKAGE_FILES = 10_000
 STANDALONE_PACKAGE_BYTES = 4 * MIB  # The size limit for a package that is embedded in a MapReduce job's file.
-FILES_BYTES = 256 * MIB  # The limit on the total size of `files=`.
+WHEEL_BYTES = 256 * MIB  # The limit on the size of a wheel or source archive that is sent.
 _logger = logging.getLogger("tasksprint")
 
 # Maps each name in an archive to the file's (path, size). The names of directories end in a slash.
@@ -32,10 +32,10 @@ Store = Callable[[bytes], tuple[bytes | int, ...]]
 
 def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES) -> bytes:
     """Return the archive of a package or module. If it exceeds the limits, omit its data files and log a warning."""
-    entries = {inside: found for path in reversed(paths) for inside, found in _walk(path, os.path.basename(path))}
-    if _size(entries) > limit_bytes or len(entries) > PACKAGE_FILES:
+    entries = {inside: found for path in reversed(paths) for inside, found in walk(path, os.path.basename(path))}
+    if size_of(entries) > limit_bytes or len(entries) > PACKAGE_FILES:
         code = {inside: found for inside, found in entries.items() if inside.endswith((".py", ".so"))}
-        if _size(code) > limit_bytes:
+        if size_of(code) > limit_bytes:
             code = {inside: found for inside, found in code.items() if inside.endswith(".py")}
         left_out = sorted(entries.keys() - code.keys(), key=lambda inside: -entries[inside][1])
         _logger.warning(
@@ -45,7 +45,7 @@ def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES
             *(name, limit_bytes // MIB, PACKAGE_FILES, "".join(left_out[:1]), max(len(left_out) - 1, 0)),
         )
         entries = code
-    return _zipped(entries, skips_unreadable=True)
+    return _zipped(entries)
 
 
 def described(data: bytes, paths: Sequence[str], store: Store) -> Archive:
@@ -60,7 +60,7 @@ def of_metadata(paths: tuple[str, ...]) -> list[Archive]:
     for folder in (it for entry in sys.path for kind in ("dist", "egg") for it in Path(entry).glob(f"*.{kind}-info")):
         project = _editable_project(folder)
         if project and any(Path(path).resolve().is_relative_to(project) for path in paths):
-            found[folder.name] = _zipped(dict(_walk(str(folder), folder.name)), skips_unreadable=True)
+            found[folder.name] = _zipped(dict(walk(str(folder), folder.name)))
     # No machine has this origin, so a worker never adds the script's `site-packages` to its path.
     return [described(data, [f"{os.devnull}/{name}"], embed) for name, data in found.items()]
 
@@ -80,38 +80,7 @@ def _editable_project(metadata: Path) -> Path | None:
     return None
 
 
-def checked_paths(files: Iterable[str | os.PathLike[str]]) -> list[Path]:
-    """Validate the `files=` argument and return its absolute paths."""
-    if isinstance(files, str | os.PathLike):
-        raise TypeError(f"files must be a list of paths: files=[{os.fspath(files)!r}]")
-    paths = [Path(os.path.abspath(each)) for each in files]
-    for path in paths:
-        if not path.exists():
-            raise FileNotFoundError(f"files= names {path}, which does not exist")
-    return paths
-
-
-def of_files(paths: Sequence[Path]) -> bytes:
-    """Return the archive of `files=`.
-
-    A path inside the working directory is stored relative to it. Any other path is stored under its last component.
-    Raise ValueError if the files exceed FILES_BYTES or two of them would get the same name.
-    """
-    entries: Entries = {}
-    here, size = Path.cwd(), 0
-    for path in paths:
-        for inside, found in _walk(str(path), str(path.relative_to(here)) if path.is_relative_to(here) else path.name):
-            if inside not in entries:
-                entries[inside] = found
-                size += found[1]
-            elif entries[inside] != found:
-                raise ValueError(f"files= names {entries[inside][0]} and {found[0]}, which would both be {inside}")
-            if size > FILES_BYTES:
-                raise ValueError(f"files= has more than {FILES_BYTES // MIB} MiB: send large data with Executor.put()")
-    return _zipped(entries, skips_unreadable=False)
-
-
-def _walk(path: str, inside: str, above: frozenset[str] = frozenset()) -> Iterator[tuple[str, tuple[str, int]]]:
+def walk(path: str, inside: str, above: frozenset[str] = frozenset()) -> Iterator[tuple[str, tuple[str, int]]]:
     """Yield the archive entries for `path`, whose name in the archive is `inside`.
 
     A directory is walked recursively, skipping hidden files, bytecode caches and virtual environments.
@@ -128,25 +97,27 @@ def _walk(path: str, inside: str, above: frozenset[str] = frozenset()) -> Iterat
             yield f"{inside}/", (path, 0)
         for name in names:
             if not name.startswith(".") and name != "__pycache__":
-                yield from _walk(os.path.join(path, name), os.path.normpath(f"{inside}/{name}"), above | {real})
+                yield from walk(os.path.join(path, name), os.path.normpath(f"{inside}/{name}"), above | {real})
 
 
-def _size(entries: Entries) -> int:
+def size_of(entries: Entries) -> int:
     return sum(size for _, size in entries.values())
 
 
-def _zipped(entries: Entries, *, skips_unreadable: bool) -> bytes:
+def member_for(inside: str, path: str) -> zipfile.ZipInfo:
+    member = zipfile.ZipInfo(inside)
+    member.external_attr = (0o755 if os.access(path, os.X_OK) else 0o644) << 16
+    return member
+
+
+def _zipped(entries: Entries) -> bytes:
     """Build a reproducible archive, which depends only on names, contents and executable bits."""
     with io.BytesIO() as stream:
         with zipfile.ZipFile(stream, "w") as archive:
             for inside, (path, _) in sorted(entries.items()):
-                member = zipfile.ZipInfo(inside)
-                member.external_attr = (0o755 if os.access(path, os.X_OK) else 0o644) << 16
                 try:
                     content = b"" if inside.endswith("/") else Path(path).read_bytes()
-                    archive.writestr(member, content, zipfile.ZIP_DEFLATED, 1)
+                    archive.writestr(member_for(inside, path), content, zipfile.ZIP_DEFLATED, 1)
                 except (OSError, UnicodeError) as error:
-                    if not skips_unreadable:
-                        raise
                     _logger.warning("%r is not sent to the cluster: %s", path, error)
         return stream.getvalue()

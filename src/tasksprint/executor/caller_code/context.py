@@ -15,10 +15,11 @@ import threading
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
+from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from tasksprint import limits
-from tasksprint.executor.caller_code import archives, main_module, spawn
+from tasksprint.executor.caller_code import archives, main_module, sent_files, spawn
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.executor.caller_code.sender import GlobalsTable, StateSender
 from tasksprint.executor.caller_code.user_modules import UserModules
@@ -31,6 +32,7 @@ from tasksprint.worker import coverage_measurement, later_variables, settings, w
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters, understood
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
+from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.outputs.plan import WithOutputs
 from tasksprint.worker.pickling.by_value import Call
 from tasksprint.worker.pickling.given import result as uploaded
@@ -56,6 +58,10 @@ class ContextOwner(pickles.Owner, Protocol):
     def log(self, pickled: Pickled) -> Shared: ...
 
     def write(self, pickled: Pickled) -> str: ...
+
+    def scratch_file(self) -> Path: ...
+
+    def give_files(self, path: Path, marks: Sequence[int]) -> Shared: ...
 
 
 class Preparation:
@@ -85,7 +91,7 @@ class Preparation:
             if not name or "=" in name or "\0" in name + value:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = requirements
-        self.files = archives.checked_paths(files)
+        self.files = sent_files.checked_paths(files)
         self.outputs = checked_outputs(outputs)
         self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
@@ -123,7 +129,17 @@ class Contexts:
         self._is_outdated = True
         self._outputs = OutputPlans(preparation.outputs, preparation.files) if preparation.outputs else None
         has_files = preparation.files and not owner.is_local
-        self._files = [archives.described(archives.of_files(preparation.files), (), self._store)] if has_files else []
+        self._files = [self._send_files()] if has_files else []
+
+    def _send_files(self) -> Archive:
+        packed = sent_files.pack(self._preparation.files, self._owner.scratch_file())
+        if packed.size <= LOGGED_BYTES:
+            data = packed.read()
+            packed.path.unlink()
+            return archives.described(data, (), self._store)
+        shared = self._owner.give_files(packed.path, packed.marks)
+        self._uploads[packed.digest.encode()] = [shared]
+        return Archive(packed.digest, {}, (shared.number,))
 
     def serve_library(self) -> None:
         """Prepare the workers for joblib or Dask, whose tasks inherit no process state and have their own seeds."""

@@ -76,7 +76,7 @@ class Requirements:
             return Plan(versions, list(filter(None, lines.values())), (), files, platform())
         if (read := self._read) is None:
             return Plan(versions)
-        large = [each for each in read.archives if each[0].stat().st_size > archives.FILES_BYTES]
+        large = [each for each in read.archives if each[0].stat().st_size > archives.WHEEL_BYTES]
         small = [each for each in read.archives if each not in large]
         files = [_sent(path.name, path.read_bytes(), store)._replace(rest=rest) for path, rest in small]
         shared = [f"{path.absolute()}{rest}" for path, rest in large]

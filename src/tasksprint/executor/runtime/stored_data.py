@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import secrets
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from tasksprint import limits
+from tasksprint.basics.progress_line import ProgressLine
 from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.large_uploads import LargeUploads
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.worker.pickling import blobs
@@ -46,7 +49,7 @@ class StoredData:
         self._dropped_bytes = 0
         self._is_release_posted = False
         # The session's thread:
-        self._spare_uploads = SpareUploads()
+        self._uploads, self._spare_uploads = LargeUploads(job), SpareUploads()
         # For the task of each logged datum: its text, or else the task of the copy that `task_without_slot` has made.
         self._logged: dict[int, str | int] = {}
 
@@ -68,6 +71,18 @@ class StoredData:
         shared = self._new_data(pickled)
         pickled.write(shared.path)
         self._job.thread.post(self._start_upload, shared)
+        return shared
+
+    def scratch_file(self) -> Path:
+        """Return an unused path for `give_files`."""
+        return self._job.cluster.result().folder / f"files-{secrets.token_hex(8)}"
+
+    def give_files(self, path: Path, marks: Sequence[int]) -> Shared:
+        """Upload the blob of `files=`, with a progress bar. This takes over its file. See `LargeUploads.put`."""
+        shared, bar = self._new_data(Pickled(b"", [])), ProgressLine("sending files", path.stat().st_size)
+        path.rename(shared.path)
+        self.cleanups.append(bar.close)
+        self._job.thread.post(self._start_upload, shared, marks, bar)
         return shared
 
     def log(self, pickled: Pickled) -> Shared:
@@ -134,10 +149,10 @@ class StoredData:
         self._logged[shared.task] = blob
         self._job.calls.start(task_builder.data_task(shared.task, blob))
 
-    def _start_upload(self, shared: Shared) -> None:
+    def _start_upload(self, shared: Shared, marks: Sequence[int] = (), bar: ProgressLine | None = None) -> None:
         async def put() -> None:
             with contextlib.suppress(ClusterError, OSError):  # The calls that need this data will fail.
-                shared.task, _ = await self._job.calls.put(shared.path)
+                shared.task = await self._uploads.put(shared.path, marks, bar)
 
         thread = self._job.thread
         thread.hold()  # The actions that are posted later may need the upload's task number.

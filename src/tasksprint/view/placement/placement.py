@@ -38,6 +38,7 @@ from tasksprint.limits import (
     MOVED_BYTES_PER_US,
     SHUNNED_MAX_MS,
     SHUNNED_MS,
+    ZERO_CORE_ATTEMPTS_MAX,
 )
 from tasksprint.view.operations import GIVEN, split_given_arguments
 from tasksprint.view.placement import admission, backoff, fair_share
@@ -79,6 +80,9 @@ ATTEMPTS_PER_STEP = 200
 INPUTS_SAMPLED = 128  # The approximate number of a task's inputs that are sampled to decide where to place it.
 # Tasks that are refused because of their timeout stay in their queue while there are this many urgent tasks.
 SET_ASIDE_MAX = 64
+# The parts of an upload wait while their job has this many uploads assigned. They would otherwise fill the client that
+# they name, and then make the caller connect to all the others.
+PARTS_AT_ONCE = ZERO_CORE_ATTEMPTS_MAX // 2
 BEFORE_ALL = Need(-1, (), 0)  # A dummy set of task requirements that sorts before every real one.
 
 
@@ -141,6 +145,8 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
     """Place `task`, which is the first in the queue. Return False if no client has capacity for it."""
     kind, number, need = key.kind, key.job, key.need
     job = state.jobs[number]
+    if len(job.awaited) >= PARTS_AT_ONCE and is_paced_part(state, task):
+        return False
     pool = pool_for(state, job, kind, need)
     client = least_loaded(state, pool)
     if client is None:
@@ -167,6 +173,10 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
         state.urgent[number, task.number] = None
         state.urgent_due = True
     return True
+
+
+def is_paced_part(state: ClusterState, task: Task) -> bool:
+    return task.spec.name == GIVEN and bool(task.identity) and state.rules.paces_upload_parts
 
 
 def set_aside(state: ClusterState, key: QueueKey, task: Task) -> bool:

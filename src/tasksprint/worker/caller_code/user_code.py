@@ -16,6 +16,7 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, cached_property
 from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
@@ -23,12 +24,12 @@ from inspect import CO_OPTIMIZED
 from pathlib import Path
 from time import monotonic
 from types import CodeType, ModuleType
-from typing import Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
 from tasksprint.worker.caller_code.moved_paths import MovedPaths
-from tasksprint.worker.pickling import bytecode
+from tasksprint.worker.pickling import bytecode, given
 
 UNPACKED = ".tasksprint-code"  # In the job's working directory, it holds unpacked archives and fresh imports' results.
 
@@ -197,7 +198,7 @@ class UserCode:
         size, is_damaged = 0, False
         for archive in self._unpacked:
             unpacked_ns = self._unpacked_ns(archive)
-            with ZipFile(joined(archive.parts, read)) as files:
+            with ZipFile(_source(archive, read)) as files:
                 for member in (each for each in files.infolist() if not each.is_dir()):
                     path, size, found = os.path.join(self._tree, member.filename), size + member.file_size, 0
                     try:
@@ -210,7 +211,8 @@ class UserCode:
                         found = -1 if archive.origins or is_disk_error(error) else member.CRC
                     if found != member.CRC:
                         is_damaged = True
-                        _replace(path, files.read(member), member.external_attr >> 16, unpacked_ns)
+                        with files.open(member) as content:
+                            _replace(path, content, member.external_attr >> 16, unpacked_ns)
         interval_ms = max(FILE_FRESH_MS, size // REHASHED_BYTES_PER_MS)
         self.check_s = monotonic() + interval_ms / 1000 if self._unpacked else math.inf
         return is_damaged
@@ -222,7 +224,7 @@ class UserCode:
         target = os.path.join(self.folder, archive.digest)
         if os.path.isdir(target):
             return False
-        with ZipFile(joined(archive.parts, read)) as files:
+        with ZipFile(_source(archive, read)) as files:
             roots = [os.path.dirname(path) for path in archive.origins]
             if roots and all(_is_visible(roots, name, files.read(name)) for name in files.namelist()):
                 return True
@@ -270,12 +272,25 @@ def joined(parts: Iterable[bytes | int], read: Callable[[int], bytes]) -> io.Byt
     return io.BytesIO(b"".join(read(part) if isinstance(part, int) else part for part in parts))
 
 
-def _replace(path: str, content: bytes, mode: int, changed_ns: int) -> None:
+def _source(archive: Archive, read: Callable[[int], bytes]) -> str | io.BytesIO:
+    """Return what `ZipFile` can open. An upload of `files=` may be huge, so its file is read in place.
+
+    That file has a few bytes of a pickle around the archive, which ZIP allows.
+    """
+    if not archive.origins and len(archive.parts) == 1 and isinstance(number := archive.parts[0], int):
+        return os.fspath(given.piece(number))
+    return joined(archive.parts, read)
+
+
+def _replace(path: str, content: IO[bytes], mode: int, changed_ns: int) -> None:
+    from shutil import copyfileobj
+
     from tasksprint.basics.atomic_files import replacing
 
     os.makedirs(os.path.dirname(path), exist_ok=True)
     with replacing(Path(path), durable=False) as new:
-        new.write_bytes(content)
+        with new.open("wb") as file:
+            copyfileobj(content, file)
         new.chmod(mode)
         os.utime(new, ns=(changed_ns, changed_ns))
 
@@ -304,13 +319,26 @@ def _link(source: str, target: str) -> None:
 
 
 def _create(folder: str, fill: Callable[[str], None]) -> None:
-    """Create a directory with its contents atomically. Other processes may do the same at the same time."""
-    from shutil import rmtree
-    from tempfile import mkdtemp
+    """Create a directory with its contents, unless another process does. That one is waited for, to save the disk."""
+    from fcntl import LOCK_EX, flock
 
     if os.path.isdir(folder):
         return
     os.makedirs(os.path.dirname(folder), exist_ok=True)
+    lock = os.open(os.path.dirname(folder), os.O_RDONLY)
+    try:
+        with suppress(OSError):  # Not every file system has locks.
+            flock(lock, LOCK_EX)
+        if not os.path.isdir(folder):
+            _create_atomically(folder, fill)
+    finally:
+        os.close(lock)
+
+
+def _create_atomically(folder: str, fill: Callable[[str], None]) -> None:
+    from shutil import rmtree
+    from tempfile import mkdtemp
+
     unfinished = mkdtemp(prefix="unfinished-", dir=os.path.dirname(folder))
     try:
         fill(unfinished)

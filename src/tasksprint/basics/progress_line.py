@@ -1,0 +1,39 @@
+"""A progress bar for a transfer, which takes one line of a terminal and disappears at the end."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import suppress
+
+DELAY_S = 1.0  # Work that ends sooner shows no bar.
+UPDATE_S = 0.2
+WIDTH = 30
+
+
+class ProgressLine:
+    """Counts bytes, and shows them if standard error is a terminal."""
+
+    def __init__(self, what: str, total_bytes: int) -> None:
+        self._what, self._total, self._done = what, total_bytes, 0
+        self._due_s = time.monotonic() + DELAY_S
+        self._is_shown = False
+
+    def advance(self, size: int) -> None:
+        self._done = min(self._done + size, self._total)
+        if self._total and time.monotonic() >= self._due_s:
+            self._due_s, self._is_shown = time.monotonic() + UPDATE_S, True
+            bar = "#" * (WIDTH * self._done // self._total)
+            _draw(f"{self._what} [{bar:-<{WIDTH}}] {self._done >> 20:,}/{self._total >> 20:,} MiB")
+
+    def close(self) -> None:
+        if self._is_shown:
+            _draw("")
+        self._total, self._is_shown = 0, False
+
+
+def _draw(text: str) -> None:
+    # `sys.stderr` may be the proxy of another progress bar, which would print each update as a line of its own.
+    with suppress(OSError, ValueError):
+        if sys.__stderr__ is not None and sys.__stderr__.isatty():
+            print(f"\r{text}\x1b[K", end="\r", file=sys.__stderr__, flush=True)
