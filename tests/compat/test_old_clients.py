@@ -88,3 +88,28 @@ def test_tables_need_a_client_of_0_5_and_other_collections_do_not(cluster):
     start_client()
     assert new.python("tables.py", address).stdout.splitlines() == [COUNTS, "[300, 450, 400]"]
     assert "before it sent 'ready'" in new.log("coordinator")  # The old client has run none of the job's tasks.
+
+
+NEW_QUERIES = """
+import sys, tasksprint
+
+with tasksprint.Executor(sys.argv[1]) as ex:
+    sales = ex.read("sales.csv").map_tables(lambda table: table)
+    print(len(sales.write("copy", output_format="csv")[0].read_text().splitlines()))
+    for rows in (sales.join(ex.read("products.csv"), on="product"), sales.aggregate(total=("cents", "sum"))):
+        try:
+            print(len(list(rows)))
+        except tasksprint.MapReduceFailed as error:
+            print(str(error).partition(",")[0])
+"""
+
+
+def test_a_named_join_and_a_total_need_a_client_of_0_6(cluster, tmp_path):
+    pytest.importorskip("pyarrow")
+    new, address, start_client = cluster
+    (tmp_path / "queries.py").write_text(NEW_QUERIES)
+    start_client("0.5")
+    needs = [f"{what} needs clients of release 0.6 or later" for what in ("a join with on=", "aggregate without a key")]
+    assert new.python("queries.py", address).stdout.splitlines() == ["4", *needs]
+    start_client()
+    assert new.python("queries.py", address).stdout.splitlines() == ["4", "3", "1"]

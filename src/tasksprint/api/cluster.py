@@ -395,10 +395,12 @@ class Cluster:
             TypeError: An option is unknown.
         """
         # This import is deferred because the MapReduce app is slow to import.
-        from tasksprint.api.jobs.mapreduce import mapreduce_job
+        from tasksprint.api.jobs.mapreduce import mapreduce_job_for_python
 
         paths = [os.fspath(path) for path in ([inputs] if isinstance(inputs, str | os.PathLike) else inputs)]
-        job = mapreduce_job(os.fspath(source), paths, settings=as_json_value(dict(settings or {})), **options)
+        job = mapreduce_job_for_python(
+            os.fspath(source), paths, settings=as_json_value(dict(settings or {})), **options
+        )
         if job.left_out:
             warn_user(job.left_out.python_warning(), UserWarning)
         return self._submit(job, env, name, priority, paths)

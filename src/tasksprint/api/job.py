@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec.structs import replace
 
-from tasksprint.api.errors import InvalidJob, JobNotFound
+from tasksprint.api.errors import InvalidJob, JobFailed, JobNotFound
 from tasksprint.api.jobs import control, results
 from tasksprint.api.jobs.definition import app_of, encode_arguments
 from tasksprint.api.jobs.input_report import with_input_warnings
@@ -28,7 +28,7 @@ from tasksprint.storage.publish import check_target
 from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import wait_for_end
+from tasksprint.submitter.job_follower import Outcome, wait_for_end
 from tasksprint.wire.messages import JobUpdate
 
 _T = TypeVar("_T")
@@ -90,7 +90,22 @@ class Job:
                 return replace(update, error=await with_input_warnings(connection, self.id, update.error))
             return update
 
-        return results.result_of(self._wait(ended, timeout, keep_waiting))
+        return self._result_of(self._wait(ended, timeout, keep_waiting))
+
+    def _result_of(self, ended: Outcome | JobUpdate) -> Any:
+        """Return the job's result. The advice of a failed MapReduce job names keyword arguments instead of flags."""
+        try:
+            return results.result_of(ended)
+        except JobFailed as error:
+            if " --" in str(error) and self._is_mapreduce():
+                from tasksprint.apps.mapreduce.python_advice import in_python
+
+                error.args = (in_python(str(error)),)
+            raise
+
+    def _is_mapreduce(self) -> bool:
+        app = app_of(self._call(lambda connection: job_status(connection, self.id)).get("scheduler", []))
+        return app is not None and app.name == "mapreduce"
 
     def _wait(
         self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None, keep_waiting: bool
@@ -151,7 +166,7 @@ class Job:
                 outcome = self._wait(
                     lambda connection: results.download(connection, self.id, Path(temporary)), timeout, keep_waiting
                 )
-                results.result_of(outcome)  # Raise an exception if the job failed or was cancelled.
+                self._result_of(outcome)  # Raise an exception if the job failed or was cancelled.
                 app = app_of(status.get("scheduler", []))
                 return results.save_outputs(outcome, app, target) if results.has_output_folder(outcome, app) else []
         except StorageError as error:

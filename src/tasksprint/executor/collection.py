@@ -165,19 +165,25 @@ class OnTables:
             yield from applied(self.function, table)
 
 
-def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, is_parquet: bool) -> Sequence[Verb]:
-    """Insert the verbs that turn the results of `map_tables` into what the next operation or the output takes."""
+def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, form: str, outlines: bool) -> Sequence[Verb]:
+    """Insert the verbs that turn the results of `map_tables` into what the next operation or the output takes.
+
+    `form` is the format of the output files, if there are any. For `outlines`, see `returned_tables.applied`.
+    """
     count = sum(isinstance(verb, OnTables) for verb in verbs)
     if not count:
         return verbs
-    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows, joinable, without_outlines
+    from tasksprint.apps.mapreduce.returned_tables import as_keys, as_pairs, as_rows, joinable, without_outlines
     from tasksprint.executor.collection_aggregate import Aggregate
     from tasksprint.executor.collection_batches import inspected, tried
     from tasksprint.executor.table_join import TableJoin
 
-    start = () if is_parquet else (without_outlines,)
+    start = () if outlines else (without_outlines,)
     if count == len(verbs):
-        if isinstance(following, Aggregate) or (following is None and is_parquet):
+        if following is None and form == "csv":
+            return (*start, *verbs, as_keys)
+        is_named_join = isinstance(following, TableJoin) and following.on
+        if is_named_join or isinstance(following, Aggregate) or (following is None and form == "parquet"):
             return (*start, *verbs)
         if isinstance(following, ReduceByKey):
             merge = following.merged
@@ -189,6 +195,12 @@ def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, is_pa
 
 def unchanged(table: Any) -> Any:
     return table
+
+
+def column_names(names: object) -> tuple[str, ...] | None:
+    """Return one name or a list of different names as a tuple, and None for anything else."""
+    found = (names,) if isinstance(names, str) else tuple(names) if isinstance(names, Iterable) else (names,)
+    return found if all(type(name) is str for name in found) and len(set(found)) == len(found) else None
 
 
 def counted(key: Callable[[Any], Any] | None, item: Any) -> tuple[Any, int]:
@@ -342,13 +354,13 @@ class Collection:
 
         return replace(self, _stages=((TableJoin(), (verb,)),))
 
-    def aggregate(self, keys: str | Sequence[str], /, **results: tuple[str | None, str]) -> Collection:
+    def aggregate(self, keys: str | Sequence[str] = (), /, **results: tuple[str | None, str]) -> Collection:
         """Compute sums, counts, minimums, maximums and means for each key, like SQL's `GROUP BY`. This needs pyarrow.
 
         It can follow whatever `map_tables` can follow. Null values are ignored, and null keys form a group.
 
         Parameters:
-            keys: The name of the key column, or a list of names.
+            keys: The name of the key column, or a list of names. Without any, the result is one row of totals.
             **results: For each column of the result, a column of the input and one of `"sum"`, `"count"`, `"min"`,
                 `"max"` and `"mean"`, as in `total=("cents", "sum")`. `(None, "count")` counts rows.
 
@@ -360,8 +372,8 @@ class Collection:
         """
         from tasksprint.executor.collection_aggregate import Aggregate
 
-        names = (keys,) if isinstance(keys, str) else tuple(keys) if isinstance(keys, Iterable) else ()
-        if set(map(type, names)) != {str} or len({*names, *results}) < len(names) + len(results):
+        names = column_names(keys)
+        if names is None or not (names or results) or results.keys() & names:
             raise ValueError(f"aggregate needs the names of key columns, which no result may have, not {keys!r:.200}")
         for name, each in results.items():
             is_pair = isinstance(each, tuple | list) and len(each) == 2 and each[1] in AGGREGATES
@@ -369,7 +381,7 @@ class Collection:
                 raise ValueError(f"{name} must be a column and one of {', '.join(AGGREGATES)}, not {each!r:.200}")
         needed = [*names, *(column for column, _ in results.values() if column is not None)]
         is_first = not (self._stages or any(verbs for _, verbs in self._sides) or "columns" in self._options)
-        tables = self.map_tables(unchanged, needed if is_first else None)
+        tables = self.map_tables(unchanged, needed if is_first and needed else None)
         gathering = Aggregate(names, tuple((name, *each) for name, each in results.items()))
         return tables._gathered(gathering)._with(OnTables(unchanged))
 
@@ -382,8 +394,7 @@ class Collection:
         Returns:
             A collection with one `(key, value)` pair for each key, in no particular order.
         """
-        verbs = self._stages[-1][1] if self._stages else self._sides[0][1] if self._sides else ()
-        return self._gathered(ReduceByKey(function, bool(verbs) and isinstance(verbs[-1], OnTables)))
+        return self._gathered(ReduceByKey(function, self._ends_in_tables()))
 
     def count_by(self, key: Callable[[Any], Any] | None = None) -> Collection:
         """Count the items that have the same key. Each task counts its own items first.
@@ -412,23 +423,29 @@ class Collection:
         """
         return self._gathered(Group(key))
 
-    def join(self, other: Collection) -> Collection:
-        """Compute the inner join of two collections of `(key, value)` pairs.
+    def join(self, other: Collection, *, on: str | Sequence[str] | None = None) -> Collection:
+        """Compute the inner join of two collections of `(key, value)` pairs, or with `on`, of tables.
 
         Parameters:
             other: The right side of the join. Each side is read with its own options.
+            on: The name of a column that both sides have, or a list of names. Each side must come directly from `read`
+                or `map_tables`. This needs pyarrow.
 
         Returns:
-            A collection with `(key, (value, other_value))` for each combination of pairs that have the same key.
+            A collection with `(key, (value, other_value))` for each combination of pairs that have the same key. With
+            `on`, a collection of tables, like that of `map_tables`, with the columns of both sides.
 
         Raises:
-            ValueError: Either side has already used an operation that needs a shuffle, such as `group` or `join`.
+            ValueError: Either side has already used an operation that needs a shuffle, such as `group` or `join`, or
+                `on` is invalid.
         """
         if self._stages or other._stages:
             raise ValueError(
                 "join must come before group, sort, top and other joins: write that side to files, and read it again. "
                 "The same holds for reduce_by_key and count_by"
             )
+        if on is not None:
+            return self._join_on(other, on)
         sides = self._sides + tuple((1, verbs) for _, verbs in other._sides)
         both = replace(self, _options=other._options | self._options, _paths=self._paths + other._paths, _sides=sides)
         return replace(both, _reading=self._reading + other._reading)._gathered(Join())
@@ -478,6 +495,20 @@ class Collection:
         """Compute the collection and return an iterator over its items. This raises the same errors as `write`."""
         return (pickle.loads(value) for _, value in self._run(returned))
 
+    def _join_on(self, other: Collection, on: object) -> Collection:
+        from tasksprint.executor.table_join import TableJoin
+
+        if not (names := column_names(on)):
+            raise ValueError(f"on must be the name of a column or a list of names, not {on!r:.200}")
+        if any(verbs and not isinstance(verbs[-1], OnTables) for _, verbs in self._sides + other._sides):
+            raise ValueError("both sides of a join with on= must come directly from read or map_tables")
+        both = self.map_tables(unchanged).join(other.map_tables(unchanged))
+        return replace(both, _stages=((TableJoin(names), (OnTables(unchanged),)),))
+
+    def _ends_in_tables(self) -> bool:
+        verbs = self._stages[-1][1] if self._stages else self._sides[0][1] if self._sides else ()
+        return bool(verbs) and isinstance(verbs[-1], OnTables)
+
     def _with(self, verb: Verb) -> Collection:
         if self._stages:
             *before, (gathering, verbs) = self._stages
@@ -491,15 +522,20 @@ class Collection:
         """Run the job. Each stage emits the records for the next shuffle, and `end` makes the last stage's records."""
         following = [*(gathering.records for gathering, _ in self._stages), end]
         gatherings = [*(gathering for gathering, _ in self._stages), None]
-        is_parquet = end is written and (self._options | options).get("output_format") == "parquet"
+        form = (self._options | options).get("output_format", "") if end is written else ""
+        has_total = any(getattr(each, "keys", None) == () for each in gatherings)
+        # Even without rows, Parquet and CSV files have columns, and a total has a value.
+        outlines = form == "parquet" or has_total or (form == "csv" and self._ends_in_tables())
         stages = [SimpleNamespace()] if not self._stages else []
         for number, (gathering, verbs) in enumerate(self._stages, 1):
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
             reduce = partial(
-                reduced, gathering, linked(verbs, gatherings[number], number, is_parquet), following[number]
+                reduced, gathering, linked(verbs, gatherings[number], number, form, outlines), following[number]
             )
             stages.append(SimpleNamespace(reduce=reduce, **more))
-        chains = [(side, linked(verbs, gatherings[0], 0, is_parquet)) for side, verbs in self._sides]
+        chains = [(side, linked(verbs, gatherings[0], 0, form, outlines)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
+        if has_total or getattr(gatherings[0], "on", None):
+            stages[0].new_in_0_6 = "aggregate without a key" if has_total else "a join with on="
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

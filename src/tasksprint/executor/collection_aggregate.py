@@ -1,19 +1,26 @@
 """The shuffle of `Collection.aggregate`. This module needs pyarrow.
 
 Each table is reduced to *partial results*, which give the same totals however the input is cut: a mean travels as a sum
-and a count. The columns of a partial result are numbered, so that they cannot collide with the user's names.
+and a count. The columns of a partial result are numbered, so that they cannot collide with the user's names. A
+total has one key that is always the same.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import pyarrow
 from pyarrow import compute, types
 
+from tasksprint.apps.mapreduce.task_state import task_state
+from tasksprint.data.inputs.notices import warn
+from tasksprint.data.inputs.tables.column_types import is_string, texts
+from tasksprint.data.inputs.tables.doubts import sorts_wrongly
 from tasksprint.executor.collection_buckets import bucket_count, concatenated, packed, split, unpacked
+from tasksprint.sdk import TaskFailed
 
 try:  # `Table.group_by` imports `pyarrow.acero`, which imports pandas. That takes half a second in every process.
     import pyarrow._acero as acero
@@ -24,6 +31,11 @@ MERGE_ROWS = 1 << 18  # The partial results of a bucket are merged when this man
 # The partial results of each function. pyarrow lets a sum of integers wrap around, which a sum of floats reveals.
 PARTIALS = {"sum": ("sum", "float"), "mean": ("float", "count"), "count": ("count",), "min": ("min",), "max": ("max",)}
 WRAPPED = 2.0**62  # A sum that is this far from the sum of the floats has wrapped around.
+MICROSECONDS = {"s": 1e6, "ms": 1e3, "us": 1.0, "ns": 1e-3}
+# The partial result "float" of durations, in microseconds. Its type tells the last task that the mean is a duration.
+FLOAT_DURATION = pyarrow.struct([("us", pyarrow.float64())])
+CONVERT = "declare its type in `columns`, or convert it in map_tables"
+JUDGED_CELLS = 1_000  # Whether a column of text holds something else is judged by this many cells in each task.
 
 
 @dataclass(frozen=True)
@@ -36,20 +48,26 @@ class Aggregate:
             table = item.empty_table() if type(item) is pyarrow.Schema else item
             if type(table) is not pyarrow.Table:
                 raise TypeError("aggregate follows a map_tables, which must therefore return tables")
-            keys = [_as_key(_column(table, name)) for name in self.keys]
-            partials = self._grouped([*keys, *(_operand(table, *each) for each in self._partials())], is_first=True)
-            pieces = list(split(partials, partials.columns[: len(keys)], bucket_count())) or [(0, partials)]
+            with _explained():
+                keys = [_as_key(name, _column(table, name)) for name in self.keys] or [_constant(table)]
+                operands = [_operand(table, *each) for each in self._partials()]
+                partials = self._grouped([*keys, *operands], is_first=True)
+                count = bucket_count() if self.keys else 1
+                pieces = list(split(partials, _leaves(partials.columns[: len(keys)]), count)) or [(0, partials)]
             yield from ((number, packed(piece)) for number, piece in pieces)
 
     def items(self, values: Iterable[bytes]) -> Iterator[Any]:
         tables, added = [], 0
-        for table in map(unpacked, values):
-            tables.append(table)
-            added += len(table)
-            if added >= max(MERGE_ROWS, 2 * len(tables[0])):
-                tables, added = [self._grouped(concatenated(tables).columns)], 0
-        columns = self._grouped(concatenated(tables).columns).columns
-        partials = dict(zip(self._partials(), columns[len(self.keys) :], strict=True))
+        with _explained():
+            for table in map(unpacked, values):
+                tables.append(table)
+                added += len(table)
+                if added >= max(MERGE_ROWS, 2 * len(tables[0])):
+                    tables, added = [self._grouped(concatenated(tables).columns)], 0
+            columns = self._grouped(concatenated(tables).columns).columns
+        if not (self.keys or len(columns[0])):  # As in SQL, the total of no rows is a row.
+            columns = [pyarrow.nulls(1, each.type) for each in columns]
+        partials = dict(zip(self._partials(), columns[len(self.keys) or 1 :], strict=True))
         results = {
             name: _finished(name, function, *(partials[column, each] for each in PARTIALS[function]))
             for name, column, function in self.results
@@ -62,51 +80,151 @@ class Aggregate:
 
     def _grouped(self, columns: list[Any], *, is_first: bool = False) -> Any:
         """Reduce the keys and the operands, or earlier partial results, to one row for each key."""
-        names = list(map(str, range(len(columns))))
-        keys, as_they_are = names[: len(self.keys)], ("min", "max", "count") if is_first else ("min", "max")
+        count, as_they_are = len(self.keys) or 1, ("min", "max", "count") if is_first else ("min", "max")
+        keys, operands = columns[:count], columns[count:]
         functions = [each if each in as_they_are else "sum" for _, each in self._partials()]
-        wanted = [(name, f"hash_{each}", None, name) for name, each in zip(names[len(keys) :], functions, strict=True)]
-        steps = [
-            acero.Declaration("table_source", acero.TableSourceNodeOptions(pyarrow.Table.from_arrays(columns, names))),
-            acero.Declaration("aggregate", acero.AggregateNodeOptions(wanted, keys=keys)),
-        ]
-        return acero.Declaration.from_sequence(steps).to_table(use_threads=False).select(names)
+        leaves, numbers = _leaves(keys), list(map(_as_numbers, operands))
+        if len(leaves) == count:
+            found = _reduced(keys, numbers, functions)
+        else:  # pyarrow cannot group by a struct, so each group takes its keys from its first row.
+            rows = compute.indices_nonzero(compute.invert(_constant(leaves[0])))
+            *found, first = _reduced(leaves, [*numbers, rows], [*functions, "min"])
+            found[: len(leaves)] = [each.take(first) for each in keys]
+        for place, (operand, function) in enumerate(zip(operands, functions, strict=True), count):
+            found[place] = found[place] if function == "count" else _as_type_of(found[place], operand.type)
+        return pyarrow.Table.from_arrays(found, list(map(str, range(len(found)))))
+
+
+def _reduced(keys: list[Any], operands: list[Any], functions: list[str]) -> list[Any]:
+    names = list(map(str, range(len(keys) + len(operands))))
+    wanted = [(name, f"hash_{each}", None, name) for name, each in zip(names[len(keys) :], functions, strict=True)]
+    table = pyarrow.Table.from_arrays([*keys, *operands], names)
+    steps = [
+        acero.Declaration("table_source", acero.TableSourceNodeOptions(table)),
+        acero.Declaration("aggregate", acero.AggregateNodeOptions(wanted, keys=names[: len(keys)])),
+    ]
+    return list(acero.Declaration.from_sequence(steps).to_table(use_threads=False).select(names).columns)
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except (pyarrow.ArrowInvalid, pyarrow.ArrowTypeError, pyarrow.ArrowNotImplementedError) as error:
+        raise TaskFailed(
+            f"aggregate cannot work on the types of its columns ({str(error).splitlines()[0]:.300}): in map_tables, "
+            "give each column one type of numbers, times or text"
+        ) from None
+
+
+def _constant(rows: Any) -> Any:
+    """Return a column that is False in every row."""
+    return pyarrow.nulls(len(rows)).is_valid()
+
+
+def _leaves(keys: list[Any]) -> list[Any]:
+    """Replace each struct with its fields, and with a column that says where it is null."""
+    parts = ([key.is_null(), *_leaves(key.flatten())] if types.is_struct(key.type) else [key] for key in keys)
+    return [leaf for part in parts for leaf in part]
+
+
+def _as_numbers(column: Any) -> Any:
+    """Return durations as numbers, because pyarrow cannot aggregate them."""
+    if column.type == FLOAT_DURATION:
+        return compute.struct_field(column, [0])
+    return column.cast(pyarrow.int64()) if types.is_duration(column.type) else column
+
+
+def _as_type_of(column: Any, kind: Any) -> Any:
+    """Undo `_as_numbers` for a column that had this type."""
+    if kind == FLOAT_DURATION:
+        return compute.make_struct(column, field_names=["us"])
+    return column.cast(kind) if types.is_duration(kind) else column
 
 
 def _column(table: Any, name: str) -> Any:
-    if name not in table.column_names:
-        raise ValueError(f"aggregate needs the column {name!r}, but the table has {table.column_names!r:.500}")
+    if table.column_names.count(name) != 1:
+        raise TaskFailed(f"aggregate needs the column {name!r} once, but the table has {table.column_names!r:.500}")
     column = table[name]
-    return column.cast(column.type.value_type) if types.is_dictionary(column.type) else column
+    if not types.is_dictionary(column.type):
+        return column
+    # A cast cannot decode nested values.
+    return pyarrow.chunked_array([each.dictionary.take(each.indices) for each in column.chunks], column.type.value_type)
 
 
-def _as_key(column: Any) -> Any:
-    if types.is_nested(column.type):
-        raise TypeError(f"a key of aggregate cannot have the type {column.type}")
-    return compute.add(column, pyarrow.scalar(0, column.type)) if types.is_floating(column.type) else column  # -0.0
+def _as_key(name: str, column: Any) -> Any:
+    kind = column.type
+    if getattr(kind, "extension_name", "") == "pandas.period":  # It is stored as a count of periods since 1970.
+        places, periods = column.to_pandas().factorize()
+        return texts(map(str, periods)).take(pyarrow.array(places, mask=places < 0))
+    if getattr(kind, "extension_name", "") == "pandas.interval":
+        column = pyarrow.chunked_array([each.storage for each in column.chunks], kind.storage_type)
+    if any(types.is_nested(each.type) for each in _leaves([column])):
+        raise TaskFailed(f"the key {name!r} of aggregate cannot have the type {kind}: convert it in map_tables")
+    return compute.add(column, pyarrow.scalar(0, kind)) if types.is_floating(kind) else column  # -0.0
 
 
 def _operand(table: Any, name: str | None, partial: str) -> Any:
     if name is None:
-        return table.column(0).is_null()  # This has no nulls, so every row counts.
+        return _constant(table)  # This has no nulls, so every row counts.
     column = _column(table, name)
     kind = column.type
+    if partial in ("min", "max"):
+        _check_order(name, table[name], column)
     if partial not in ("sum", "float"):
         return column
+    if types.is_duration(kind):
+        return column if partial == "sum" else _as_type_of(_microseconds(column), FLOAT_DURATION)
     if not any(is_a(kind) for is_a in (types.is_integer, types.is_floating, types.is_decimal, types.is_boolean)):
         if column.null_count < len(column):
-            raise TypeError(f"a sum or mean needs numbers, but {name!r} has the type {kind}: declare it in `columns`")
+            raise TaskFailed(f"a sum or mean needs numbers, but {name!r} has the type {kind}: {CONVERT}")
         column = pyarrow.nulls(len(column), pyarrow.int64())
     if partial == "float":
         return column.cast(pyarrow.float64(), safe=False)
     return column.cast(pyarrow.decimal128(38, kind.scale)) if types.is_decimal128(kind) else column
 
 
+def _check_order(name: str, stored: Any, column: Any) -> None:
+    """Fail if a column has no order, and warn if the order of its text is not the one that the user will expect."""
+    if types.is_nested(column.type) or isinstance(column.type, pyarrow.BaseExtensionType):
+        raise TaskFailed(
+            f"min and max cannot compare {name!r}, which has the type {column.type}: convert it in map_tables"
+        )
+    if not is_string(column.type) or not len(column) or (check := f"order of {name}") in task_state().inspected:
+        return
+    task_state().inspected.add(check)
+    is_ranked = types.is_dictionary(stored.type) and stored.type.ordered
+    if is_ranked and (ranks := stored.chunk(0).dictionary.drop_null().to_pylist()) != sorted(ranks):
+        warn(f"min and max of {name!r} are alphabetical, and not in the order of its categories: use their codes")
+    elif sorts_wrongly(column[:JUDGED_CELLS].drop_null().unique().to_pylist()):
+        warn(f"min and max of {name!r} are alphabetical, although its text looks like numbers or times: {CONVERT}")
+
+
+def _microseconds(durations: Any) -> Any:
+    floats = durations.cast(pyarrow.int64()).cast(pyarrow.float64(), safe=False)
+    return floats if durations.type.unit == "us" else compute.multiply(floats, MICROSECONDS[durations.type.unit])
+
+
 def _finished(name: str, function: str, first: Any, second: Any = None) -> Any:
+    if function == "count":
+        return first.fill_null(0) if first.null_count else first
     if function == "mean":
-        return compute.divide(first, second.cast(pyarrow.float64()))
-    if function == "sum" and types.is_integer(first.type):
-        errors = compute.abs(compute.subtract(first.cast(pyarrow.float64(), safe=False), second))
-        if (compute.max(errors).as_py() or 0) > WRAPPED:
-            raise OverflowError(f"the sum {name!r} exceeds 64 bits: declare its column as 'decimal128(38, 0)'")
+        means = compute.divide(_as_numbers(first), second.cast(pyarrow.float64()))
+        if first.type != FLOAT_DURATION:
+            return means
+        return compute.round(means).cast(pyarrow.int64()).cast(pyarrow.duration("us"))
+    if function == "sum" and types.is_duration(first.type):
+        error = _distance(_microseconds(first), _as_numbers(second)) / MICROSECONDS[first.type.unit]
+        advice = "convert its durations to seconds in map_tables"
+    elif function == "sum" and types.is_integer(first.type):
+        error = _distance(first.cast(pyarrow.float64(), safe=False), second)
+        advice = "declare its column as 'decimal128(38, 0)'"
+    else:
+        return first
+    if error > WRAPPED:
+        raise TaskFailed(f"the sum {name!r} exceeds 64 bits: {advice}")
     return first
+
+
+def _distance(one: Any, other: Any) -> float:
+    return compute.max(compute.abs(compute.subtract(one, other))).as_py() or 0.0

@@ -12,12 +12,13 @@ from typing import Any
 
 from tasksprint.api.jobs.control import cancel_job
 from tasksprint.api.jobs.input_report import uses_store
-from tasksprint.api.jobs.mapreduce import mapreduce_job
+from tasksprint.api.jobs.mapreduce import mapreduce_job_for_python
 from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download, result_of, save_outputs
 from tasksprint.api.jobs.store_output import published_urls
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.mapreduce.functions import MAPS
+from tasksprint.apps.mapreduce.python_advice import in_python
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.data.inputs.options import check_choice
@@ -26,6 +27,7 @@ from tasksprint.executor.pickling.pickles import Pickled
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.native.extensions import unpacker
 from tasksprint.storage.publish import check_target
+from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import Outcome, new_job_id
 
@@ -83,7 +85,9 @@ class MapReduceJob:
         with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
             file = Path(folder) / FILE
             file.write_text(job_text({name: each for name, each in functions.items() if each is not None}, for_job))
-            self._job = mapreduce_job(str(file), paths, **options).with_spec(name="mapreduce")
+            self._job = mapreduce_job_for_python(str(file), paths, **options).with_spec(name="mapreduce")
+        if feature := getattr(next(iter(functions.get("stages") or ()), None), "new_in_0_6", ""):
+            self._job = replace(self._job, needs=NeededRelease((0, 6), feature))
         if self._job.left_out:
             warn_user(self._job.left_out.python_warning(), InputWarning)
 
@@ -93,9 +97,9 @@ class MapReduceJob:
             with tempfile.TemporaryDirectory(prefix="mapreduce-", dir=opened.folder) as folder:
                 outcome = await self._submit_and_download(opened, Path(folder))
                 if outcome.state != "done":
-                    raise MapReduceFailed(outcome.error or f"the job was {outcome.state}")
+                    raise MapReduceFailed(in_python(outcome.error) or f"the job was {outcome.state}")
                 for message in result_of(outcome).get("warnings", ()):
-                    warn_user(message, InputWarning)
+                    warn_user(in_python(message), InputWarning)
                 if isinstance(self._output, str):
                     return published_urls(result_of(outcome))
                 return (

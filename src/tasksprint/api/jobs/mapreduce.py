@@ -15,6 +15,7 @@ from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import APPS
 from tasksprint.apps.mapreduce import command, functions
+from tasksprint.apps.mapreduce.python_advice import in_python
 from tasksprint.data.inputs.own_output import LeftOutOutput
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import pack_program
@@ -77,6 +78,15 @@ def mapreduce_job(
     has_tables = any(read.get("schema") for read in arguments["io"]["read"])
     defined = replace(defined, needs=TABLES if has_tables else None).with_arguments(arguments)
     return defined if output is None else with_target(defined, os.fspath(output))
+
+
+def mapreduce_job_for_python(source: str, inputs: Sequence[str], **options: Any) -> JobDefinition:
+    """Like `mapreduce_job`, but the advice in an error names keyword arguments instead of flags."""
+    try:
+        return mapreduce_job(source, inputs, **options)
+    except InvalidJob as error:
+        error.args = (in_python(str(error)),)
+        raise
 
 
 def _modules_in(folder: Path, modules_before: Collection[str]) -> Iterator[str]:

@@ -22,7 +22,7 @@ from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
 from tasksprint.data.inputs import plan
 from tasksprint.data.inputs.content import Warn
 from tasksprint.data.inputs.listing import InputError
-from tasksprint.data.inputs.naming import plain_name
+from tasksprint.data.inputs.naming import FORMATS, plain_name
 from tasksprint.data.inputs.options import ReadOptions, check_choice, checked_options
 from tasksprint.data.inputs.own_output import LeftOutOutput
 from tasksprint.data.inputs.parquet import arrow
@@ -117,6 +117,7 @@ def arguments(
         stages, found = _stages(job, options, len(paths), skip), found | more
     if (output_format != "csv" or not job) and (escape_formulas or not output_header):
         raise InputError("--no-output-header and --escape-formulas need --output-format csv, and no --mapper")
+    warnings += _name_warnings(output, output_format) if job else []
 
     total = _total(inputs)
     if not job and not split_bytes:
@@ -138,6 +139,8 @@ def arguments(
     }
     if requests := _requests(stages, sides, len(paths)):
         reads = with_schemas(requests, inputs, reads, described, warnings.append)
+        if sides or output_format == "csv":  # A collection drops the outlines that it does not need.
+            described["outlines"] = True
         is_packed = any(cannot_be_cut(path, read.format) for path, read in files)
         described["input_bytes"] = total * (UNPACKED_FACTOR if is_packed else 1)
     elif any(read.missing for read in reads):
@@ -257,12 +260,23 @@ def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage], 
     elif shipped_name or not stages or stages[0].blocks or isinstance(stages[0].map, Columns):
         return []
     advices = {".json": "--input-format json reads an array, --input-format jsonl reads a value from each line"}
-    advices |= {} if shipped_name else {".tsv": "--input-format tsv reads it as rows"}
+    advices[".tsv"] = "--input-format tsv reads it as rows"
     return [
         f"{path} is read as lines: {advice}, and --input-format lines turns this warning off"
         for suffix, advice in advices.items()
         for path in [each for each in lines if plain_name(each).endswith(suffix)][:1]
     ]
+
+
+def _name_warnings(output: str, form: str) -> list[str]:
+    """Warn if the output directory is named like a file of another format."""
+    named = (FORMATS | {".json": "jsonl", ".pq": "parquet"}).get(os.path.splitext(plain_name(output.rstrip("/")))[1])
+    advice = f"use --output-format {named}, or choose another name"
+    return (
+        [f"the files in {output} are written as {form}, whatever its name: {advice}"]
+        if named not in (None, form)
+        else []
+    )
 
 
 def _split_for_programs(inputs: list[Any], split_bytes: int) -> tuple[int, list[str]]:

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import IO, Any
 
+from tasksprint.apps.mapreduce.task_state import task_state
 from tasksprint.apps.mapreduce.writing import Batches, Unwritable, WriteOptions, json_form
 from tasksprint.data.inputs.csv_layout import DELIMITERS, unique_names
 from tasksprint.native.extensions import hashable, unpacker
@@ -36,6 +37,7 @@ class _Columns:
     names: dict[Any, None] = field(default_factory=dict)  # The keys of dict rows, in order of first appearance.
     keys: int = 0  # The number of columns for the keys of pairs.
     values: int = 0
+    spare: list[str] = field(default_factory=list)  # The columns of a table, for the case that there are no rows.
 
     def header(self) -> list[str]:
         numbered = [
@@ -43,13 +45,15 @@ class _Columns:
             for name, count in (("key", self.keys), ("value", self.values))
             for number in range(count)
         ]
-        return unique_names([*map(str, self.names), *numbered])
+        return unique_names([*map(str, self.names), *numbered] or self.spare)
 
     def packed(self) -> bytes:
-        return pack([list(self.names), self.keys, self.values])
+        # Release 0.5 reads only the first value.
+        return pack([list(self.names), self.keys, self.values]) + (pack(self.spare) if self.spare else b"")
 
     def add_packed(self, data: bytes) -> _Columns:
-        names, keys, values = next(unpacker(io.BytesIO(data)))
+        (names, keys, values), *spare = unpacker(io.BytesIO(data))
+        self.spare = self.spare or next(iter(spare), [])
         self.names.update(dict.fromkeys(map(hashable, names)))
         self.keys, self.values = max(self.keys, keys), max(self.values, values)
         return self
@@ -57,7 +61,7 @@ class _Columns:
 
 def columns_of(batches: Batches) -> bytes:
     """Return the CSV columns that these pairs need, encoded as MessagePack."""
-    columns = _Columns()
+    columns = _Columns(spare=list(task_state().header))
     for batch in batches:
         for key, value in batch:
             if value is None and type(key) is dict and key:

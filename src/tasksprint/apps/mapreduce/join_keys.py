@@ -5,10 +5,11 @@ from __future__ import annotations
 import numbers
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime
-from itertools import combinations
+from itertools import accumulate, combinations, permutations
 from typing import Any
 
 TYPES_MAX = 8  # A task reports at most this many types for a side, and a side with so many is not compared.
+NAMES_BYTES = 4 << 10  # A task reports as many of a side's column names as fit into this size.
 _NAMES = {int: "int64", float: "float64", str: "string", bool: "bool", date: "date32"}
 _TIMESTAMPS = {"timestamp": "timestamp[us]", "timestamp with a time zone": "timestamp[us, tz=UTC]"}
 
@@ -22,6 +23,15 @@ class KeyTypes:
     def __init__(self) -> None:
         self._sides: dict[int, dict[str, tuple[str, str]]] = {}
         self._last: tuple[int, type] | None = None
+        self.latest_columns: Sequence[str] = ()  # Those of a table that is joined on its first column, until noted.
+        self.columns: dict[int, list[str]] = {}
+
+    def note_columns(self, side: int) -> None:
+        """Note that the latest table, if there was one, belongs to this side."""
+        if names := self.latest_columns:
+            sizes = accumulate(len(ascii(name)) for name in names)
+            self.columns[side] = [name for name, size in zip(names, sizes, strict=True) if size <= NAMES_BYTES]
+            self.latest_columns = ()
 
     def watching(self, side: int, pairs: Iterable[tuple[Any, Any]]) -> Iterator[tuple[Any, Any]]:
         """Yield the pairs, and note the types of their keys."""
@@ -32,6 +42,7 @@ class KeyTypes:
                 if family and family not in found and len(found) < TYPES_MAX:
                     found[family] = _NAMES.get(type(key)) or _TIMESTAMPS.get(family, ""), f"{key!r:.40}"
             yield key, value
+        self.note_columns(side)
 
     def notes(self) -> list[Note]:
         return [(side, family, *key) for side, found in self._sides.items() for family, key in found.items()]
@@ -61,6 +72,18 @@ def mismatches(notes: Iterable[Note]) -> list[str]:
         if not left.keys() & right.keys() and max(len(left), len(right)) < TYPES_MAX:
             kinds, (one, other) = zip(min(left.values()), min(right.values()), strict=True)
             return [mismatch(f"{one}, and {other}", kinds)]
+    return []
+
+
+def misplaced(columns: Iterable[tuple[int, Sequence[str]]]) -> list[str]:
+    """Return a warning if one side's key has the name of another column of the other side."""
+    for (_, one), (_, other) in permutations(sorted(dict(columns).items()), 2):
+        if one and other and one[0] != other[0] and one[0] in other:
+            return [
+                f"the join pairs the first columns, {other[0]!r} and {one[0]!r}, although both sides have {one[0]!r}: "
+                f"to join on that, write join(other, on={one[0]!r}), or make it the first column of both sides. "
+                "Otherwise, give the two keys one name"
+            ]
     return []
 
 

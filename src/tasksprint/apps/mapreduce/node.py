@@ -241,6 +241,7 @@ class MapReduceNode(Node):
         if warnings is None:
             return {"records": total, "skipped": sum(reports)}
         keys = join_keys.mismatches(note for report in reports for note in report.get("keys", ()))
+        keys += join_keys.misplaced(each for report in reports for each in report.get("columns", ()))
         found = Warnings([*warnings, *keys, *(each for report in reports for each in report["warnings"])])
         messages = found.messages()
         return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
@@ -262,10 +263,10 @@ class MapReduceNode(Node):
     def _report(self, write: dict[str, Any] | None, skipped: int) -> dict[str, Any]:
         if write is None:
             return {"skipped": skipped}
-        keys = task_state().key_types.notes()
-        return {
-            "report": {"skipped": skipped, "warnings": self._warnings.messages(), **({"keys": keys} if keys else {})}
-        }
+        key_types = task_state().key_types
+        join = {"keys": key_types.notes(), "columns": list(key_types.columns.items())}
+        report = {"skipped": skipped, "warnings": self._warnings.messages()}
+        return {"report": report | {name: notes for name, notes in join.items() if notes}}
 
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
@@ -373,7 +374,7 @@ class MapReduceNode(Node):
     ) -> Share:
         """Yield blocks of this task's input: the items of its file ranges, or the pairs from the previous stage."""
         options = read_options(job, share)._replace(large_blocks=large or code.batch)
-        outline = job["output"] == "parquet" and not large
+        outline = (job["output"] == "parquet" or job.get("outlines", False)) and not large
         read = _table_reader(outline) if options.schema else line_blocks if code.blocks else item_blocks
         numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
         for listed, number in zip(share["ranges"], numbers, strict=True):

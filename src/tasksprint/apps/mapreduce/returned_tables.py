@@ -12,6 +12,7 @@ from typing import Any
 import pyarrow
 from pyarrow import compute
 
+from tasksprint.apps.mapreduce.task_state import task_state
 from tasksprint.data.inputs.notices import warn
 from tasksprint.data.inputs.parquet import in_microseconds
 from tasksprint.data.inputs.tables.column_types import is_string, texts, without_views
@@ -22,8 +23,8 @@ ROWS = 10_000  # How many rows are converted to Python objects at once.
 def applied(function: Callable[[Any], Any], table: Any) -> Iterator[Any]:
     """Yield the results of a function for a table, or for an *outline*.
 
-    An outline is a `pyarrow.Schema` that takes the place of a table where there are no rows, so that Parquet output
-    still gets its columns. The function need not cope with an empty table, and only its result's schema is kept.
+    An outline is a `pyarrow.Schema` that takes the place of a table where there are no rows, so that Parquet and CSV
+    output get their columns. The function need not cope with an empty table, and only its result's schema is kept.
     """
     if type(table) is not pyarrow.Schema:
         yield from results_of(function(table))
@@ -72,14 +73,20 @@ def _as_table(value: Any) -> Any:
 
 
 def joinable(results: Iterable[Any]) -> Iterator[Any]:
-    """Drop the rows of each table whose key is null, because they match nothing, and warn about empty keys."""
+    """Prepare each table for a join on its first column."""
     for each in results:
         if type(each) is pyarrow.Table:
-            keys = each.column(0)
-            each = each.filter(keys.is_valid()) if keys.null_count else each
-            if is_string(keys.type) and compute.any(compute.is_in(keys, texts([""]))).as_py():
-                warn(f"the join's key {each.column_names[0]!r} has empty strings, which match each other")
+            task_state().key_types.latest_columns = each.column_names
+            each = without_null_keys(each, 0)
         yield each
+
+
+def without_null_keys(table: Any, place: int) -> Any:
+    """Drop the rows whose key in this column is null, because they match nothing, and warn about empty keys."""
+    keys = table.column(place)
+    if is_string(keys.type) and compute.any(compute.is_in(keys, texts([""]))).as_py():
+        warn(f"the join's key {table.column_names[place]!r} has empty strings, which match each other")
+    return table.filter(keys.is_valid()) if keys.null_count else table
 
 
 def as_rows(results: Iterable[Any]) -> Iterator[Any]:
@@ -98,6 +105,7 @@ def as_keys(results: Iterable[Any], *, keeps_tables: bool = False) -> Iterator[A
     """Replace each table with the pairs `(row, None)` that the output formats write, or with `(table, None)`."""
     for each in results:
         if type(each) in (pyarrow.Table, pyarrow.Schema):
+            task_state().header = (each if type(each) is pyarrow.Schema else each.schema).names
             yield from zip([each] if keeps_tables else as_rows([each]), repeat(None))
         else:
             yield each

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
@@ -13,7 +14,8 @@ from tasksprint.apps.mapreduce.join_keys import KeyTypes
 class TaskState:
     input_bytes: int | None = None  # The estimated size of the job's tables. Jobs before release 0.5 lack it.
     key_types: KeyTypes = field(default_factory=KeyTypes)
-    inspected: set[str] = field(default_factory=set)  # The kinds of table that `collection_batches` has looked at.
+    inspected: set[str] = field(default_factory=set)  # The checks that a task makes only once, and has made.
+    header: Sequence[str] = ()  # The columns of the latest table for the output, which may have had no rows.
     stored: Any = None  # The `Block.stored` of the block that is being mapped.
 
 

@@ -13,11 +13,29 @@ from tasksprint.data.inputs.tables.column_types import MISSING, STRING, texts, t
 _GROUPED = re.compile(r"-?(0|[1-9]\d{0,2}(\.\d{3})?)")
 _PLAIN = re.compile(r"[-+]?[\d.]+", re.ASCII)
 # Numbers, errors and dates as a spreadsheet displays them. As text, they sort in the wrong order.
-_DIGITS = r"(\d+([.,]\d+)?|\d{1,3}([.,'\xa0\u202f]\d{3})+([.,]\d+)?)"
-_AMOUNT = rf"[-\u2212]?([$€£¥]\s?)?-?{_DIGITS}(\s?[$€£¥%])?"
-_DATE = r"(\d\d?/\d\d?/(\d\d)?\d\d|\d\d?[-.]\d\d?[-.]\d{4}|\d\d?[- ][A-Z][a-z]{2}[- ](\d\d)?\d\d)( \d\d?:\d\d.*)?"
-_ERROR = r"#[A-Z/0]+[!?]"
-_DISPLAYED = re.compile(rf"{_AMOUNT}-?|\({_AMOUNT}\)|{_ERROR}|{_DATE}")
+# The second form is India's. With plain spaces and without decimals, the digits may be a phone number.
+_GROUPS = r"\d{1,3}([.,'\u2019\xa0\u202f]\d{3})+|\d\d?(,\d\d)+,\d{3}|\d{1,3}( \d{3})+(?=[.,]\d)"
+_DIGITS = rf"((\d+|{_GROUPS})([.,\uff0e]\d+)?|[.,]\d+)([eE][-+]\d+)?"
+_CURRENCY = r"([A-Z]{0,2}\$|[¢£¥\u20a0-\u20bf]|(AUD|BRL|CAD|CHF|CNY|DKK|EUR|GBP|INR|JPY|NOK|PLN|SEK|USD|kr\.?|Kč|zł))"
+_AMOUNT = rf"([<>]=?|[≤≥~≈])?\s?[-+\u2212]?({_CURRENCY}\s*)?-?{_DIGITS}(\s?({_CURRENCY}|[%‰]))?"
+_MONTH = (
+    r"(?i:jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|may|june?|july?|aug(ust)?"
+    r"|sep(t|tember)?|oct(ober)?|(nov|dec)(ember)?)\.?"
+)
+_DAYS = (
+    r"\d\d?/\d\d?/(\d\d)?\d\d|\d\d?[-.]\d\d?[-.]\d{4}|\d{4}[-/]\d\d?[-/]\d\d?|\d\d?/\d{4}",
+    r"\d\d?[- ][A-Z][a-z]{2}[- ](\d\d)?\d\d",
+    rf"([A-Z][a-z]+,? )?(\d\d?\.?[- ]{_MONTH}([- ,]+(\d\d)?\d\d)?|{_MONTH}[- ](\d\d?,? )?\d{{1,4}})",
+)
+_DATE = rf"({'|'.join(_DAYS)})(,? \d\d?:\d\d.*)?"
+_TIME = r"-?\d+:\d\d(:\d\d)?([.,]\d+)?(\s?[AaPp][Mm])?"
+_FRACTION = r"-?(\d+ )?\d\d?/\d\d?"
+_ERROR = r"#[A-Z/0]+[!?]|#{3,}"
+_DISPLAYED = re.compile(rf"'?{_AMOUNT}-?|({_CURRENCY}\s*)?\({_AMOUNT}\)|{_ERROR}|{_DATE}|{_TIME}|{_FRACTION}")
+_MEASURE = re.compile(rf"{_AMOUNT}\s?[^\W\d][^\s\d]{{0,6}}")  # A number with a unit.
+# As text, dates in ISO 8601 are in the right order, and so are whole numbers and times that are padded to one length.
+_ISO = re.compile(r"\d{4}-\d\d(-\d\d([ T]\d\d[\d:.]*(Z|[-+][\d:]+)?)?)?", re.ASCII)
+_PADDED = re.compile(r"\d+((:\d\d)+(\.\d+)?)?", re.ASCII)
 _MARK = re.compile(rf"\W{{1,3}}|{_ERROR}")  # This takes the place of a value, as do "-", "." and "?".
 _WORD = re.compile(r"\D{1,20}")
 
@@ -42,10 +60,25 @@ def doubt_about(cells: Sequence[str], kind: Any, *, has_semicolons: bool = False
         words += [cell for cell in cells if words and cell in MISSING]
         odd = next((cell for cell in cells if cell in MISSING or cell != cell.strip()), values[0])
         return Doubt(words[0] if words else odd, "is text only because of cells such as {}", better, words)
-    if all(map(_DISPLAYED.fullmatch, values)):
-        odd = next((each for each in values if not _PLAIN.fullmatch(each) or re.fullmatch(_DATE, each)), "")
+    if all(map(_DISPLAYED.fullmatch, values)) and not _are_sortable(values):
+        odd = next(filter(_is_not_a_code, values), "")
         return Doubt(odd, "is text, so your function must convert values such as {}", STRING) if odd else None
     return None
+
+
+def _is_not_a_code(value: str) -> bool:
+    return not _PLAIN.fullmatch(value) or bool(re.fullmatch(rf"{_DATE}|-?[1-9]\d{{0,2}}(\.\d{{3}}){{2}}", value))
+
+
+def _are_sortable(values: Sequence[str]) -> bool:
+    return all(map(_ISO.fullmatch, values)) or (all(map(_PADDED.fullmatch, values)) and len(set(map(len, values))) == 1)
+
+
+def sorts_wrongly(cells: Sequence[str]) -> bool:
+    """Return whether most of these distinct cells are numbers, dates or times, which text does not keep in order."""
+    values = [cell.strip() for cell in cells if cell.strip()]
+    found = [each for each in values if _DISPLAYED.fullmatch(each) or _MEASURE.fullmatch(each)]
+    return 2 * len(found) >= len(values) > 1 and not _are_sortable(values)
 
 
 def _placeholders(values: Sequence[str]) -> list[str]:

@@ -41,7 +41,7 @@ JUDGED_CELLS = 1_000  # The type of a column that is empty in the sample is judg
 def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn, outline: bool = False) -> Iterator[Block]:
     """Yield the rows in a range of a file like `item_blocks`, in blocks whose only item is a table that has rows.
 
-    `outline` is for Parquet output. With it, a file's first range yields the schema if it has no rows (see
+    With `outline`, a file's first range yields the schema if it has no rows (see
     `returned_tables.applied`), and the blocks of a Parquet file have its stored fields.
     """
     pyarrow.set_cpu_count(1)  # A task has one core, and threads would make the order of groups vary between attempts.
