@@ -9,7 +9,7 @@ from tasksprint.transport import Identity
 # The initial error of a wrong clock, about 400 days and 13 hours. It changes every part of a printed date.
 CLOCK_ERROR_US = 34_607_071_234_567
 # A node that has this variable gets a wrong clock and other entropy, which reveals the names that its calls make up.
-OTHER_NAMES = "TASKSPRINT_SIM_OTHER_NAMES"
+OTHER_NAMES = "SIMULATED_OTHER_NAMES"
 
 
 class ScriptSetup(NamedTuple):
