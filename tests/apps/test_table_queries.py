@@ -78,7 +78,7 @@ def test_a_join_warns_if_its_key_is_another_column_of_the_other_side_and_the_adv
 
 def trips():
     frame = random_frame(3, 60, zone="AB", fare=[1, 20, 70, 500], took=[60, 600, 7_200, None], day=range(90))
-    frame["took"] = pandas.to_timedelta(frame.took, unit="s")
+    frame["took"] = pandas.to_timedelta(frame.took, unit="s").dt.as_unit("ns")
     days = pandas.Series(pandas.Timestamp(2024, 1, 1) + pandas.to_timedelta(frame.day, unit="D")).where(frame.day > 9)
     return frame.assign(band=pandas.cut(frame.fare, [0, 50, 100]), month=days.dt.to_period("M"))
 
@@ -94,7 +94,7 @@ def test_durations_bins_and_periods_are_aggregated_as_in_pandas(keys):
     frame, functions = trips(), ("sum", "mean", "min", "max", "count")
     results = (*((each, "took", each) for each in functions), ("bands", "band", "count"))
     found = shuffled(Aggregate(tuple(keys), results), frame)
-    groups = list(frame.groupby(keys, dropna=False, observed=True)) if keys else [((), frame)]
+    groups = list(iter(frame.groupby(keys, dropna=False, observed=True))) if keys else [((), frame)]
     assert len(found) == len(groups)
     for values, group in groups:
         (row,) = (each for each in found if [each[key] for key in keys] == list(map(as_key, values)))
