@@ -1,4 +1,4 @@
-"""TaskSprint: a general-purpose, fault-tolerant distributed computation system.
+"""TaskSprint runs Python functions, and programs in any language, on many cores and machines, even if some fail.
 
 - `Executor` runs Python functions on a cluster. These may call `report`, `checkpoint` and `restored`.
 - `Executor.actor` returns an `Actor`, whose class may use `read_only`, and `Executor.stream` returns a `Stream`.

@@ -40,7 +40,10 @@ def tutorial_script(version: str, hold: str = "") -> str:
     """Return the script whose `with` statement contains `version`, with `hold` at the start of each call."""
     whole, *others = (block.text for block in blocks(TUTORIAL) if block.language in ("python", "py"))
     local = next(line for line in whole.splitlines(keepends=True) if "with Executor()" in line)
-    script = whole.replace(local, next(text for text in (local, *others) if version in text))
+    inputs = next(block.text for block in blocks(TUTORIAL) if block.language == "sh").replace("mkdir", "mkdir -p")
+    script = f"import os; os.system({inputs!r})\n" + whole.replace(
+        local, next(text for text in (local, *others) if version in text)
+    )
     return script.replace("import Executor", "import Cluster, Executor").replace("\n    return", f"{hold}\n    return")
 
 

@@ -174,7 +174,10 @@ def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -
     help="Show the version and which modules are compiled, and exit.",
 )
 def program() -> None:
-    """Fault-tolerant distributed computation: you write a scheduler and a node, TaskSprint does the rest."""
+    """Run Python functions, and programs in any language, on many cores and many machines, even if some of them fail.
+
+    A Python script needs none of these commands: it uses tasksprint.Executor in place of a process pool.
+    """
     # A daemon that another TaskSprint process has started (--owned) does not repeat that process's warning.
     if "--owned" not in sys.argv and (warning := installation.fallback_warning()):
         click.echo(f"tasksprint: warning: {warning}", err=True)
