@@ -3,6 +3,8 @@
 Each table is reduced to *partial results*, which give the same totals however the input is cut: a mean travels as a sum
 and a count. The columns of a partial result are numbered, so that they cannot collide with the user's names. A
 total has one key that is always the same.
+
+As a key, a pandas period becomes text.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Implements `Executor.mapreduce`: writes the user's functions to a file, and runs it as a separate MapReduce job."""
+"""Implements `Executor.mapreduce`: writes the user's functions to a file, and runs it as a separate MapReduce job.
+
+By default, the output has one part for each 64 MiB of input, up to 64.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 A pair whose key is a dict and whose value is None becomes a row with named columns. Any other pair fills the columns
 `key` and `value`. A key or value that is a list is spread over numbered columns: `key_1`, `key_2` and so on.
+
+Bytes are written as `b'...'`, with a warning.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ The auxiliary tasks sample keys, write CSV or Parquet files, and add up totals.
 
 A map task writes files of sorted records. Each file holds one part (a partition of the keys) or several small ones, and
 an empty file is replaced by None. A *share* is the portion of the input that one map task reads.
+
+A full disk, a lack of memory or an error in `combine` is not a bad record, and causes a retry of the task instead.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@ A pair whose key is a dict and whose value is None becomes a row with named colu
 
 For pairs, pyarrow infers the type of each column in each batch. It silently changes some values when it converts them
 (a datetime among dates loses its time), so converted columns are read back and compared with the original values.
+
+Mixed types in a column or a list fail, and so do an empty dict and text that is not UTF-8. Integers among floats become
+floats, and one beyond `2**53` then fails the job, because it could lose digits. Integers beyond 64 bits become decimals
+of up to 76 digits.
 """
 
 from __future__ import annotations

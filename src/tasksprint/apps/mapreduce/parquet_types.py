@@ -1,4 +1,9 @@
-"""Prepare the columns of a returned table for Parquet, which has fewer types than Arrow. This module needs pyarrow."""
+"""Prepare the columns of a returned table for Parquet, which has fewer types than Arrow. This module needs pyarrow.
+
+Undeclared Parquet columns that keep their names and types regain their stored form, such as a dictionary or "not null".
+Categories that Parquet cannot hold, such as periods, are written as plain values, and those of `pandas.cut` as structs
+of `left` and `right`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 A pair that would read back differently causes a warning, and one that cannot be written at all fails the job. Both
 messages name its key.
+
+Text output warns of a line break, a tab in a key that has a value, a CR at the end of a line, and U+FEFF at the start
+of a part, and writes them as they are. In JSON Lines, bytes fail, and `NaN` and `Infinity` cause a warning, because
+strict parsers refuse them. JSON turns the keys of a dict into text, with a warning, and escapes an invalid byte as a
+lone surrogate.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 The start of the file is parsed with each candidate delimiter, and the one that gives the most regular table wins.
 `csv.Sniffer` is not used, because it relies on character frequencies and guesses even when the file is ambiguous.
+
+Excel's `sep=;` line names the delimiter, and `--delimiter ', '` also drops the spaces after a comma. An HTML page is
+refused unless a delimiter is given. Any number of comments above the header are skipped, and so is a title if the table
+below it is clearly wider. A header that looks like data, such as a number above a column of numbers, causes a warning.
+An empty column name stays empty.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Read a byte range of a CSV file as rows (dicts). A row belongs to the range in which it starts."""
+"""Read a byte range of a CSV file as rows (dicts). A row belongs to the range in which it starts.
+
+A line of spaces, or a row of empty quoted cells, is kept. A quote inside an unquoted cell is ordinary text. If text
+follows a closing quote, the cell loses its quotes, as in a spreadsheet, and the job warns. A tab-separated file that
+starts like that is read without quoting. If a quote with a backslash before it, as Spark writes it, first appears late
+in the file, the job asks for `--quoting backslash`.
+"""
 
 from __future__ import annotations
 

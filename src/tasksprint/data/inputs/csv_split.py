@@ -7,6 +7,9 @@ last line with a quote in it decides.
 
 The search also stops at the header, and after a stretch without quotes that is longer than a record may be. In both
 cases, that point is known to be outside a quoted cell.
+
+In a store, a task looks back only a limited distance for an open quote. The job therefore fails if a row of several
+lines is longer than both 480 KiB and a sixteenth of `--split`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Detect from the first bytes of a file whether it is text, and which encoding and line endings it has.
 
 All tasks that read a file see the same first bytes, so they reach the same conclusion.
+
+A byte order mark overrides `--encoding`. Without a mark, UTF-16 is detected only if the text is mostly Latin. In a file
+with LF line ends, a lone CR is part of its line, as it is for `grep`. Without `--encoding`, bytes that are not UTF-8
+pass through unchanged, and in a CSV file they also cause a warning.
 """
 
 from __future__ import annotations

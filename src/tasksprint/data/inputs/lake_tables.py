@@ -3,6 +3,8 @@
 Such a directory keeps files with deleted and overwritten rows, and only its metadata says which files are current.
 Reading all files would therefore give wrong rows. The exception is a Delta table whose log shows that all of its files
 are current, as it does if rows were only appended, or after a vacuum.
+
+Files or subdirectories of a table that the user names directly are read with a warning.
 """
 
 from __future__ import annotations

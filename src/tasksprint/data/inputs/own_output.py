@@ -1,4 +1,8 @@
-"""A job's own output among its inputs. It is left out, and the user is warned before its records are replaced."""
+"""A job's own output among its inputs. It is left out, and the user is warned before its records are replaced.
+
+An input that names the output, as a shell's expansion of `data/*` does, reads it. A directory that is chosen after the
+submission, with `Job.fetch` or `submit --job`, is not known to be the output.
+"""
 
 from __future__ import annotations
 

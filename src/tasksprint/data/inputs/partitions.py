@@ -1,4 +1,8 @@
-"""Columns that are stored in directory names, as Hive, Spark and pyarrow write them: `year=2024/month=1/part-0.csv`."""
+"""Columns that are stored in directory names, as Hive, Spark and pyarrow write them: `year=2024/month=1/part-0.csv`.
+
+The directories below an input count, and so do those at the end of the path that the user typed. The column is an
+integer if all its values are integers without leading zeros, except in CSV, where every cell is text.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Expand the user's paths, patterns and URLs into a list of files. This runs at the submitter."""
+"""Expand the user's paths, patterns and URLs into a list of files. This runs at the submitter.
+
+Inside a directory, links to directories, broken links, pipes, and empty compressed or Parquet files are skipped with a
+warning. A file that several inputs match is read once, unless they are the inputs of a join, or the user repeats an
+input and `map` takes `source`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Each task compares the files that it reads with the shape of their input. It names a file that disagrees, and puts the
 columns of every row into the input's order. Rows with other columns keep them, with the shared ones first.
+
+A file that disagrees is read with its own delimiter and format, but gets the input's header if its first row looks like
+data. For `join` and `key_column`, the columns of JSON objects are numbered as in the input's first object.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A download may take any time as long as bytes keep arriving. If it stalls, is interrupted or finds the server busy, it
 is resumed where it stopped. Every response is checked against the size and the version that were listed.
+
+The version is the `ETag` or `Last-Modified`.
 """
 
 from __future__ import annotations

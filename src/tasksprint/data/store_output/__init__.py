@@ -15,4 +15,8 @@ each. The steps are:
 
 Each step is a task that may be repeated, but never runs twice at a time, nor after the next step has begun. `publisher`
 schedules the steps that `steps` defines.
+
+If a job ends during `publish`, the new result is in `_temporary/tasksprint-JOB-0`, `-1` and so on, as the file
+`_temporary/tasksprint-unfinished` says. TaskSprint then refuses to read the directory, but reads those files with
+`--input-format`. The next successful job removes them.
 """

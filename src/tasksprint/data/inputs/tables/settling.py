@@ -1,4 +1,8 @@
-"""Settle the schema of an input's tables before the job starts, from declared types and a sample of the rows."""
+"""Settle the schema of an input's tables before the job starts, from declared types and a sample of the rows.
+
+A column causes a warning if the sample lacks it, or if a CSV or Parquet file does. With `join_inputs`, each input has
+those of the `columns` that it contains.
+"""
 
 from __future__ import annotations
 
