@@ -2,6 +2,11 @@
 
 Each command runs in its own directory. Files below the user's working directory have the same relative names there. An
 argument that names a file elsewhere gets a name below `absolute/`, and files written next to it are mapped back.
+
+The directories of all paths that a command names are created for it, and so are those nearest to the user's working
+directory. With `--workdir`, names are relative to that directory, and all of it is copied if it contains a placeholder.
+If it is not below the user's working directory, it refers to the machine that runs the command, and no files are
+copied.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Implements --halt as in GNU parallel: when to stop early, and with which exit code. This module does no I/O."""
+"""Implements --halt as in GNU parallel: when to stop early, and with which exit code. This module does no I/O.
+
+The exit code is that of the failed command if the limit is 1, the percentage of failures if the limit is a percentage,
+and 0 once a `success` limit is reached.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Turn the options and arguments of `map` into the commands to run, and reject invalid combinations of options."""
+"""Turn the options and arguments of `map` into the commands to run, and reject invalid combinations of options.
+
+With `--header :`, a name that is another column's number is refused. With `--pipe`, the header may also be a number of
+lines or a regular expression. `-X`, `-m` and `--xargs` fill a command up to `-s`, and `--bar` reads all input first.
+"""
 
 from __future__ import annotations
 

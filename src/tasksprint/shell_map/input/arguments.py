@@ -1,4 +1,10 @@
-"""Split the positional arguments of `map` into a command and the input sources that supply its arguments."""
+"""Split the positional arguments of `map` into a command and the input sources that supply its arguments.
+
+In the short form `map A B C`, the command is `A B C` if a pipe or a file was given to it as standard input, or if `B`
+or `C` begins with `-`. It means `A ::: B C` if `A` contains a placeholder, or if standard input is a terminal,
+`/dev/null`, or an inherited input that has ended. It also means that, with a warning, if the input seems to be meant
+for another program, as under `ssh` or in `... | while read`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 GNU parallel resumes by sequence number, and so runs the wrong commands when the input has changed. This module
 recognises a command by its words instead, regardless of its position and quoting.
+
+`--joblog +FILE` appends to the file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Write the output of commands to stdout and stderr, optionally tagged, or to the files of --results."""
+"""Write the output of commands to stdout and stderr, optionally tagged, or to the files of --results.
+
+`--results 'out/{/}.txt'` writes `out/NAME.txt`, `.txt.err` and `.txt.seq`, or a directory if the name ends with `/`.
+Output that has to wait is kept in `$TMPDIR`.
+"""
 
 from __future__ import annotations
 
