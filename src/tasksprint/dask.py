@@ -2,6 +2,10 @@
 
 The tasks of a graph run in bundles, each of which is an Executor call. A value that another bundle needs goes directly
 to its machine. Only the requested results return to the caller. See docs/joblib-dask.md for details.
+
+`get` starts a new cluster if the working directory, `sys.path` or the environment has changed. Callbacks get worker ids
+that do not identify processes, and `pretask` is called when a task is submitted, which can be before its inputs are
+finished. `pool`, `chunksize`, `func_dumps` and `func_loads` are ignored.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""One run of a Dask graph: it sends what the planner chooses, handles the ends of the calls, and stops at an error."""
+"""One run of a Dask graph: it sends what the planner chooses, handles the ends of the calls, and stops at an error.
+
+A bundle whose worker process dies is retried three times, and then so is each of its chains alone. A task's seed is
+derived from the Executor's seed, the number of the graph and the task's key. The seeds of later calls depend on the
+shape of the graph, but not on its bundles.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 dask.distributed puts futures into the graph, which only its own scheduler understands. Here each chunk is an ordinary
 task that returns the value, so the collection still works with every scheduler and can be pickled.
+
+The chunks are released when the collection and all that were derived from it are dropped. Shutdown fetches those that
+remain, but not after Ctrl-C or `end()`, or when the script exits.
 """
 
 from __future__ import annotations

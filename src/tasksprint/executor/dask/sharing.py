@@ -1,4 +1,10 @@
-"""Decides for each task of a graph whether it needs a call, and with which other tasks it may share one."""
+"""Decides for each task of a graph whether it needs a call, and with which other tasks it may share one.
+
+Tasks share a bundle only if they have the same annotations. Each chain is a call of its own with the options `memory`,
+`replicas`, `quorum`, `side_effects` and `limit`, and with the resource `memory`. Each task is a call of its own with
+the options `retries`, `timeout_s` and `cache`, the annotation `retries`, a `posttask` callback, and Dask's `cache` and
+`rerun_exceptions_locally`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The backend behind `tasksprint.joblib`: each batch of joblib's tasks is one call of an Executor."""
+"""The backend behind `tasksprint.joblib`: each batch of joblib's tasks is one call of an Executor.
+
+For their seeds, loops are counted from the start of a `parallel_config` block that has a `seed`, or else of the script.
+As in loky, a worker that grows by 300 MB after its first batch is replaced. The workers of the last two configurations
+stay until the script ends.
+"""
 
 from __future__ import annotations
 

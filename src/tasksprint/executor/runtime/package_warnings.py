@@ -1,4 +1,9 @@
-"""Tells the user of machines that have other versions of packages than the script, and of those that are left out."""
+"""Tells the user of machines that have other versions of packages than the script, and of those that are left out.
+
+There is one warning for each version, which names the machines that report it within a second. It is logged instead if
+warnings are errors. The versions come from the packages' metadata, as it is at the Executor's first call. On a
+long-running cluster, an actor or a call with a `quorum` is checked only when its first task on a machine ends.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 A process holds a shared lock on each directory that it uses. Removal takes the exclusive lock and renames the
 directory, so a process that has waited for that lock finds that its file has moved, and creates the directory again.
+
+`tasksprint down --forget` leaves the environments of releases before 0.6.
 """
 
 from __future__ import annotations
