@@ -1,4 +1,9 @@
-"""The dashboard's web app: the page, JSON endpoints for the cluster, jobs and logs, and Prometheus metrics."""
+"""The dashboard's web app: the page, JSON endpoints for the cluster, jobs and logs, and Prometheus metrics.
+
+Once a job's task log on a client reaches 8 MiB, only failures are added to the list of tasks. A task's peak memory
+includes the interpreter, but not child processes that have exited. It is unknown for very short tasks, outside Linux,
+and if the node was killed or runs as another user.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Each Dask worker, including one that is added later, starts a `tasksprint host` process (a *host*), which supervises a
 client and possibly a coordinator. The Dask workers import this module too.
+
+With Dask's worker option `--lifetime`, a call with `timeout_s` prefers a worker that will last. `down --forget` deletes
+the data through the running workers, so it misses a worker that joined after the last `up` and has left again.
 """
 
 from __future__ import annotations

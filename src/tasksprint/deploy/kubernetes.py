@@ -5,6 +5,10 @@ other's names, and need no token. The clients are a StatefulSet too, so that a r
 
 Kubernetes refuses changes to a StatefulSet's selector, service name, management policy and volume claims. These must
 stay as they are, so that the manifests can be applied to a cluster of an earlier release.
+
+The cluster's name is the prefix of all object names, so it consists of lowercase letters, digits and `-`, with a letter
+first. No init process is needed: the pods set `shareProcessNamespace`, and a daemon that is itself process 1 forks its
+own.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ It runs inside the `tasksprint host` process on Slurm's login machine, and uses 
 - `submitting` exists while the outcome of a submission is unknown.
 - `joined-KIND` exists once a client of that kind of allocation has joined.
 - `stop` is created by `tasksprint down`, possibly on another login machine.
+
+A machine of a further kind is released after `--idle-timeout` without tasks that count for that kind.
 """
 
 from __future__ import annotations

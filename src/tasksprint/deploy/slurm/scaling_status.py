@@ -1,6 +1,8 @@
 """Describes an autoscaler's allocations for the cluster's users, and says why there are not more of them.
 
 A `problem` contains no counts or times, because an Executor repeats its warning whenever that changes.
+
+An Executor's `slots` include the machines that would be submitted next.
 """
 
 from __future__ import annotations
