@@ -11,6 +11,9 @@
 Other packages also write files, such as logs, traces and fetched inputs, but with weaker guarantees after a crash.
 
 A StorageError has a one-line message that says what went wrong, where, and what to do.
+
+After its data directory was copied, a client hashes the files whose modification time has changed, so its first start
+takes longer.
 """
 
 from tasksprint.storage.disk import Disk

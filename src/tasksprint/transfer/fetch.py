@@ -7,6 +7,7 @@ local process or a long-idle connection is not mistaken for a dead supplier.
 
 Damaged data is retried in the same way, and the supplier then verifies its own copy. If one piece from one supplier has
 been damaged MISMATCHES_MAX times, over any number of fetches, trying again is pointless, and it fails as "mismatch".
+The task then moves to another machine if it can. Otherwise it fails, as does a script or a command.
 
 A client on the same machine as its supplier hard-links files instead of copying them. From another machine, large files
 arrive in blocks (see `LargeFetch` and the module `large`).

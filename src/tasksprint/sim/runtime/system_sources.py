@@ -1,4 +1,8 @@
-"""Replaces the standard library's clocks and sources of entropy, so that a seed determines what a program reads."""
+"""Replaces the standard library's clocks and sources of entropy, so that a seed determines what a program reads.
+
+In a user's program, `time.sleep` advances the clock, and so does each reading, by a microsecond. `random`, `secrets`,
+`uuid4` and NumPy use the seed.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@ A script may print how long it took, or the date. That depends on faults too, bu
 therefore takes a second run without faults in which only the script's own clock was wrong, and ignores the words that
 differ between the two. Process ids differ too, so `Reference.unrepeatable` checks that the clock is the only cause.
 A file whose name differs between runs without faults is matched by its content. This module does no I/O.
+
+A gzip file is unpacked, and an SQLite database is compared by its rows, in any order.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Runs a user's script without faults and then under seeds, and says how its outputs differ."""
+"""Runs a user's script without faults and then under seeds, and says how its outputs differ.
+
+A script counts as hanging if no call ends and it prints nothing for five virtual minutes. The first three seeds have no
+faults.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ Complications:
 - An absent client may return with its copy, so the copy is replaced only after KEPT_AWAY_MS.
 - A client may report that it has no disk space. Another client is then asked.
 - No operation visits all records. Each has a time for its next check, and a tick checks a few (`check_due`).
+- A job whose outputs alone exceed the size limit keeps them until the next job ends.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ tasks that it had (`Task.deaths`), but it stays *absent* (`Task.absent`) until i
 A task can lose CLIENT_DEATHS clients before the first has had the time to return. It is then a *suspect*, which gets no
 new attempt, so that it cannot kill further machines. A suspect continues as soon as it is below the limit again, and
 fails once enough of the deaths are certain or assumed.
+
+A death does not count if the present leader has never heard from that client, which may have stopped together with the
+cluster.
 """
 
 from __future__ import annotations
