@@ -6,6 +6,9 @@ buffers the reports of its nodes. The relay polls only when it has a reason to:
 - The user has asked for reports. Polling then continues until no call is unfinished.
 - A call has returned or raised, and its result says that it has reported.
 - The Executor shuts down, and the user still holds the future of a call that was killed or has failed.
+
+When a machine dies, its unread reports are lost, except the last few before a checkpoint. `as_reported` logs a warning
+when it skips reports, or cannot fetch those of a finished call.
 """
 
 from __future__ import annotations
