@@ -24,15 +24,16 @@ class ProgressLine:
         if self._total and time.monotonic() >= self._due_s:
             self._due_s, self._is_shown = time.monotonic() + UPDATE_S, True
             bar = "#" * (WIDTH * self._done // self._total)
-            _draw(f"{self._what} [{bar:-<{WIDTH}}] {self._done >> 20:,}/{self._total >> 20:,} MiB")
+            draw(f"{self._what} [{bar:-<{WIDTH}}] {self._done >> 20:,}/{self._total >> 20:,} MiB")
 
     def close(self) -> None:
         if self._is_shown:
-            _draw("")
+            draw("")
         self._total, self._is_shown = 0, False
 
 
-def _draw(text: str) -> None:
+def draw(text: str) -> None:
+    """Replace the line of progress by `text`, if standard error is a terminal."""
     # `sys.stderr` may be the proxy of another progress bar, which would print each update as a line of its own.
     with suppress(OSError, ValueError):
         if sys.__stderr__ is not None and sys.__stderr__.isatty():

@@ -1,6 +1,7 @@
 """`tasksprint bench miner`: measure the nonce search on one core, on all cores and in a cluster.
 
-The measurements alternate for several rounds, because other load on the machine varies, and medians are reported.
+The measurements alternate for several rounds, because other load on the machine varies, and medians are reported. Each
+figure of a round is shown as soon as it is known, and the medians after the last round.
 
 - One core: each requested kernel, and a Python loop over hashlib that copies the midstate.
 - All cores: one bare process per core, which only searches, at the priority of a node.
@@ -36,6 +37,7 @@ import psutil
 from tasksprint.api.jobs.miner import MinerCluster, miner_spec
 from tasksprint.apps.miner.command import LABEL, defaults
 from tasksprint.apps.miner.rpc import VARIABLE
+from tasksprint.basics.progress_line import draw
 from tasksprint.bench.errors import BenchmarkError
 from tasksprint.bench.fake_bitcoin_node import ADDRESS, FakeBitcoinNode
 from tasksprint.client.host.processor import processor_kind
@@ -258,6 +260,7 @@ async def measure_stale_work(folder: Path, nodes: int, tip_count: int) -> tuple[
     The first list has, for each block, the delay until the last node started to mine on top of it. The second has the
     durations of the synced disk writes that were timed before each announcement.
     """
+    draw("measuring stale work: starting the nodes")
     disk: list[float] = []
     with FakeBitcoinNode() as node:
         run = MiningRun(folder, node, nodes)
@@ -265,7 +268,8 @@ async def measure_stale_work(folder: Path, nodes: int, tip_count: int) -> tuple[
         async def scenario(scheduler_log: Any) -> None:
             await wait_for_nodes(lambda: {name for name, _, _ in run.started_units()}, nodes)
             await asyncio.sleep(2 * TIP_INTERVAL_S)
-            for _ in range(tip_count):
+            for number in range(tip_count):
+                draw(f"measuring stale work: block {number + 1} of {tip_count}")
                 disk.append(await asyncio.to_thread(time_synced_write, folder / "synced"))
                 node.move()
                 await asyncio.sleep(TIP_INTERVAL_S)
@@ -289,7 +293,31 @@ def percentile(sorted_values: list[float], percent: int) -> float:
 # --- Running and reporting ---
 
 
-def measure(kernel: str, everything: bool, seconds: float, rounds: int, peer: str, only_bare: bool) -> dict[str, Any]:
+class Report:
+    """Passes lines of results to `show`, and keeps a line of progress below them on a terminal."""
+
+    def __init__(self, show: Callable[[str], None]) -> None:
+        self._show = show
+        self.round = self._what = ""
+
+    def begin(self, what: str) -> None:
+        self._what = what
+        draw(f"{self.round}: measuring {what}")
+
+    def rate(self, hashes_per_s: float) -> float:
+        """Show and return the result of the measurement that began last."""
+        self.lines(f"{self.round}: {self._what:<32}{hashes_per_s / 1e6:>9.2f} MH/s")
+        return hashes_per_s
+
+    def lines(self, *lines: str) -> None:
+        draw("")
+        for line in lines:
+            self._show(line)
+
+
+def measure(
+    kernel: str, everything: bool, seconds: float, rounds: int, peer: str, only_bare: bool, show: Callable[[str], None]
+) -> dict[str, Any]:
     """Run the benchmark, and return its results.
 
     Parameters:
@@ -299,6 +327,7 @@ def measure(kernel: str, everything: bool, seconds: float, rounds: int, peer: st
         rounds: How many times to repeat the measurements.
         peer: A shell command that runs another miner's benchmark on one core, or "".
         only_bare: Skip the measurements that need a cluster.
+        show: Receives each line of the results as soon as it is known.
 
     Raises:
         UnknownKernel: This CPU cannot run `kernel`.
@@ -316,28 +345,49 @@ def measure(kernel: str, everything: bool, seconds: float, rounds: int, peer: st
         os.environ[nonce.VARIABLE] = kernel
     shown = [name for name in names if name != nonce.PLAIN] if everything or not kernel else [chosen]
     with tempfile.TemporaryDirectory(prefix=".tasksprint-bench-", dir=Path.cwd(), ignore_cleanup_errors=True) as name:
-        return uvloop.run(_measure(Path(name), chosen, shown, seconds, rounds, peer, only_bare))
+        try:
+            return uvloop.run(_measure(Path(name), chosen, shown, seconds, rounds, peer, only_bare, Report(show)))
+        finally:
+            draw("")
 
 
 async def _measure(
-    work_dir: Path, chosen: str, shown: list[str], seconds: float, rounds: int, peer: str, only_bare: bool
+    work_dir: Path,
+    chosen: str,
+    shown: list[str],
+    seconds: float,
+    rounds: int,
+    peer: str,
+    only_bare: bool,
+    report: Report,
 ) -> dict[str, Any]:
     cores = available_cores()
     taken: dict[str, list[float]] = defaultdict(list)
+
+    async def bare_loops() -> tuple[float, float]:
+        report.begin(f"all {cores} cores")
+        rate, share = await asyncio.to_thread(all_cores, chosen, seconds, cores)
+        return report.rate(rate), share
+
+    report.lines(f"processor: {processor_kind()}")
     for number in range(rounds):
-        taken["hashlib"].append(hashlib_rate(min(seconds, 1.0)))
-        for name in shown:
-            taken[name].append(kernel_rate(name, seconds))
-        if chosen not in shown:
-            taken[chosen].append(kernel_rate(chosen, seconds))
+        report.round = f"round {number + 1} of {rounds}"
+        report.begin("a hashlib loop")
+        taken["hashlib"].append(report.rate(hashlib_rate(min(seconds, 1.0))))
+        for name in dict.fromkeys([*shown, chosen]):
+            report.begin(f"{name} on one core")
+            taken[name].append(report.rate(kernel_rate(name, seconds)))
         if peer:
-            taken["peer"].append(await peer_rate(peer, seconds))
-        before, share = await asyncio.to_thread(all_cores, chosen, seconds, cores)
+            report.begin("the other miner")
+            taken["peer"].append(report.rate(await peer_rate(peer, seconds)))
+        before, share = await bare_loops()
         if only_bare:
             taken["bare"].append(before)
             continue
+        report.begin("a cluster")
         cluster = await cluster_rate(work_dir / f"rate-{number}", cores, seconds)
-        after, share_after = await asyncio.to_thread(all_cores, chosen, seconds, cores)
+        report.rate(cluster.rate)
+        after, share_after = await bare_loops()
         taken["bare"].append((before + after) / 2)
         taken["bare share"].append((share + share_after) / 2)
         taken["cluster"].append(cluster.rate)
@@ -362,15 +412,19 @@ async def _measure(
     }
     if peer:
         result |= {"peer_mhs": round(median["peer"] / 1e6, 2), "times_peer": ratio(chosen, "peer")}
+    report.lines(*bare_lines(result))
     if only_bare:
         return result
-    delays, disk = await measure_stale_work(work_dir / "stale", STALE_NODES, STALE_TIPS)
-    return result | {
+    result |= {
         "mhs_cluster": round(median["cluster"] / 1e6, 2),
         "efficiency": ratio("cluster", "bare"),
         "efficiency_by_processor_time": ratio("cluster share", "bare share"),
         "overhead_percent": round(median["own"] * 100, 2),
         "between_units_percent": round(median["idle"] * 100, 2),
+    }
+    report.lines(*cluster_lines(result))
+    delays, disk = await measure_stale_work(work_dir / "stale", STALE_NODES, STALE_TIPS)
+    result |= {
         "stale_nodes": STALE_NODES,
         "stale_p50_ms": round(percentile(delays, 50) * 1e3, 1),
         "stale_p99_ms": round(percentile(delays, 99) * 1e3, 1),
@@ -378,12 +432,12 @@ async def _measure(
         "synced_p50_ms": round(percentile(disk, 50) * 1e3, 2),
         "synced_p99_ms": round(percentile(disk, 99) * 1e3, 2),
     }
+    report.lines(*stale_lines(result))
+    return result
 
 
-def table(measured: dict[str, Any]) -> list[str]:
-    """Format the results as lines of text."""
-    lines = [f"processor: {measured['processor']}"]
-    lines += [f"{name:<18}{rate:>9.2f} MH/s, one core" for name, rate in measured["kernels_mhs"].items()]
+def bare_lines(measured: dict[str, Any]) -> list[str]:
+    lines = [f"{name:<18}{rate:>9.2f} MH/s, one core" for name, rate in measured["kernels_mhs"].items()]
     cores, hashlib_mhs = measured["cores"], measured["hashlib_mhs"]
     lines += [
         f"chosen: {measured['kernel']}, {measured['mhs_one_core']} MH/s on one core",
@@ -395,8 +449,6 @@ def table(measured: dict[str, Any]) -> list[str]:
             f"the other miner: {measured['peer_mhs']} MH/s; TaskSprint is {measured['times_peer']:.2f} times "
             "as fast per core"
         )
-    if "mhs_cluster" in measured:
-        lines += cluster_lines(measured)
     return lines
 
 
@@ -407,6 +459,11 @@ def cluster_lines(measured: dict[str, Any]) -> list[str]:
         f"        by CPU time: {measured['efficiency_by_processor_time'] * 100:.1f} % of what the bare loops get",
         f"        the cluster itself uses {measured['overhead_percent']} % of the CPU time, and nodes spend "
         f"{measured['between_units_percent']} % of their time between work units",
+    ]
+
+
+def stale_lines(measured: dict[str, Any]) -> list[str]:
+    return [
         f"stale work: the last of {measured['stale_nodes']} nodes is on the new block after "
         f"{measured['stale_p50_ms']} ms (p50), {measured['stale_p99_ms']} ms (p99), of {measured['stale_count']} tips",
         f"        this includes two synced writes, each taking {measured['synced_p50_ms']} ms (p50), "

@@ -63,9 +63,11 @@ def tasks(rounds: int, folder: Path | None, scale: float, as_json: bool) -> None
 @json_option
 def miner(kernel: str, everything: bool, seconds: float, rounds: int, peer: str, bare: bool, as_json: bool) -> None:
     """Measure the hash rate on one core, on all cores and in a cluster, and how soon work on an old block stops."""
-    from tasksprint.bench.miner import measure, table
+    from tasksprint.bench.miner import measure
 
-    _print_results(measure(kernel, everything, seconds, rounds, peer, bare), table, as_json)
+    measured = measure(kernel, everything, seconds, rounds, peer, bare, (lambda _: None) if as_json else click.echo)
+    if as_json:
+        click.echo(json.dumps(measured))
 
 
 @bench.command()
