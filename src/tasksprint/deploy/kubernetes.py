@@ -9,6 +9,8 @@ stay as they are, so that the manifests can be applied to a cluster of an earlie
 The cluster's name is the prefix of all object names, so it consists of lowercase letters, digits and `-`, with a letter
 first. No init process is needed: the pods set `shareProcessNamespace`, and a daemon that is itself process 1 forks its
 own.
+
+The probes restart a container that takes 30 minutes to start, or hangs for 2 minutes.
 """
 
 from __future__ import annotations

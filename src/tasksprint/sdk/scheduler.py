@@ -5,6 +5,8 @@ Every event reaches its handler once and in order, with three exceptions:
 - The outcome of a task that the scheduler has killed is dropped.
 - The outcomes of gathered tasks are held back until all tasks in the group have ended.
 - Nothing is delivered after `finish` or `fail`.
+
+A saved state has `self.random`, the open tasks, the gathered groups and every attribute of `self`.
 """
 
 from __future__ import annotations
