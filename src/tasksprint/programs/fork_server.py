@@ -5,6 +5,9 @@ server forks twice (`sdk.forking`), and the client adopts the grandchild. It can
 process group as it does for any child. If anything goes wrong, the client starts its nodes as new interpreters.
 
 Only Linux lets a process adopt another. This module must stay quick to import.
+
+`.pth` files run in the server. Each worker is a new interpreter instead if such a file starts a thread, keeps a file
+open or imports NumPy, or if there is a `sitecustomize` or `usercustomize` module outside Python's standard library.
 """
 
 from __future__ import annotations

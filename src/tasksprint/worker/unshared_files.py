@@ -1,4 +1,10 @@
-"""Warns of paths that a call cannot read, and of writes that are lost, on a machine without the script's files."""
+"""Warns of paths that a call cannot read, and of writes that are lost, on a machine without the script's files.
+
+A new file in the working directory causes a warning, unless `outputs=` returns it. Without `outputs=`, workers look
+only after each ordinary call, and after the first item of each range. They then also search the unpacked packages, but
+for at most 1% of their time, so they can miss a file. The warning names the first one there, unless it is empty,
+hidden, or SQLite's `-shm` file.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,10 @@ warm interpreters (`warm_interpreter`), and the node's has the hash seed 0, as o
 
 Only a temporary local Executor with one worker gets a `PipedJob`. Any other gets its real cluster, and so does a script
 that uses one of `CLUSTER_FEATURES`.
+
+The harness works on Linux. A script gets a new interpreter and a real cluster if it needs an option of Python, `-m`, a
+startup hook or a variable such as `PYTHONHASHSEED`, or if its test has the marker `real_cluster`. The forked scripts of
+one pytest process share their hash seed. A script that prints an unexpected warning still fails its test.
 """
 
 import os

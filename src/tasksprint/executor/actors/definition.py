@@ -1,4 +1,7 @@
-"""What the caller knows about an actor's class, and the description from which a later Executor learns it."""
+"""What the caller knows about an actor's class, and the description from which a later Executor learns it.
+
+Arrays that the constructor gets from `put` are saved as references, unless the Executor has a name.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The `async` calls of one actor that wait for a later call (see `worker.actors.actors`)."""
+"""The `async` calls of one actor that wait for a later call (see `worker.actors.actors`).
+
+A call is never suspended if the actor's class, or one of the user's functions that it calls, uses
+`call_soon_threadsafe` or `run_coroutine_threadsafe`. Consecutive calls of read-only `async` methods always overlap,
+unless they have a `timeout_s` or `prints`.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 Python discards a module's code after executing it. The code may be found in three places: the source as it was when the
 Executor was created, the bytecode cache, and the current file. Comparing each candidate with the module's live
 functions shows which one is right.
+
+Calls fail if none is right, because the functions were edited between the import and the creation of the Executor, and
+there is no bytecode cache.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 `python -m cProfile` does that before Python 3.14, and a child that `multiprocessing` has spawned has only a copy of the
 globals in its `__main__`. The script's functions would then each get a private copy of their globals, and miss what the
 initializer sets. Pickles name `__main__` in both directions, so it must be replaced.
+
+Under `exec` or `runpy.run_module`, each call does have its own copy of the globals, and the user is warned if the
+initializer assigns one.
 """
 
 from __future__ import annotations

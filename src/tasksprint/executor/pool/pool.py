@@ -1,4 +1,9 @@
-"""`Pool`, which has the interface of `multiprocessing.Pool`."""
+"""`Pool`, which has the interface of `multiprocessing.Pool`.
+
+Each `apply` is a task of its own, whereas short calls of `imap` and `map` are grouped. A `chunksize` below 1 raises
+`ValueError`, where the standard `map` returns a list of `None`. A worker that `maxtasksperchild` replaces keeps its
+process id and name while programs that its calls have started are still running, and always on macOS.
+"""
 
 from __future__ import annotations
 

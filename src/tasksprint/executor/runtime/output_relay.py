@@ -9,6 +9,8 @@ cannot get into the script's results.
 
 On any cluster, the progress of installations is shown. The outcome of an actor's step or of a call with a quorum cannot
 carry a notice, so the output is searched for notices of versions when the first such task has ended on a client.
+
+Output that nothing waits for appears within about a second, up to 1 MiB at a time for each machine.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A new process gets the user's modules and the script's globals as they were before the actor first ran. So the globals,
 class attributes and default arguments are recorded at that time, and compared before each save. Whatever an import or a
 new table of globals changes is accepted, because a new process repeats it.
+
+If the new values can be copied, a save includes assignments and changes inside a container or a plain object. It lacks
+changes inside an iterator, an array, a random number generator or a SQLite database in memory, and values for which the
+user has written `__reduce__` or `__setstate__`.
 """
 
 from __future__ import annotations

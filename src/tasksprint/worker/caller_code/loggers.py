@@ -1,4 +1,9 @@
-"""Gives a worker's loggers the script's configuration, and keeps later imports from undoing that."""
+"""Gives a worker's loggers the script's configuration, and keeps later imports from undoing that.
+
+On a local cluster with the mirror, records go to the script's filters and handlers, which run in the script. They see
+its globals, and the call's context variables if those hold plain values. A handler that the initializer adds does not
+replace them. Arguments and `extra` values other than numbers and strings arrive as text.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """Recognizes arrays and ctypes objects in memory that processes share, of which a pickle can make only a copy.
 
 The script sends such a global as a view of the same memory if it can. Otherwise, a worker reports writes to its copy.
+
+The memory may be a mapped file, a `SharedMemory` or a `RawArray`. Apart from `numpy.memmap`, which also works as an
+argument, it is recognized only on Linux. Workers look for writes when they look for new files, but spend at most 5% of
+their time on it.
 """
 
 from __future__ import annotations
