@@ -38,6 +38,7 @@ class Table:
 
 TABLES = {
     "calls": Table(comparisons.calls, 300, ("Ray", "distributed"), {"headlines": comparisons.headlines}),
+    "pools": Table(commands.pools, 60, ("loky",)),
     "graphs": Table(comparisons.graphs, 240, ("Dask", "distributed", "NumPy", "pandas")),
     "actors": Table(comparisons.actors, 120, ("Ray",)),
     "hosts": Table(comparisons.hosts, 300, ("Ray", "distributed")),
@@ -52,7 +53,7 @@ TABLES = {
 }
 
 
-def blocks_of(name: str, table: Table, run: Run) -> dict[str, str]:
+def blocks_of(name: str, table: Table, run: Run, *, has_caption: bool) -> dict[str, str]:
     """Measure a table, and return the new text of its blocks. What goes wrong is added to `run.problems`."""
     was_busy = psutil.cpu_percent(0.5) > BUSY_PERCENT
     try:
@@ -62,17 +63,23 @@ def blocks_of(name: str, table: Table, run: Run) -> dict[str, str]:
         if not run.problems:  # Otherwise the exception only says that a failed command's figures are missing.
             run.problems.append(traceback.format_exc())
         return dict.fromkeys([name, *table.excerpts], f"This measurement failed on {pages.today()}.")
-    caption = pages.caption(table.packages, was_busy=was_busy)
-    return {each: f"{pages.markdown(part)}\n\n{caption}" for each, part in parts.items()}
+    remarks = [*([pages.caption(table.packages)] if has_caption else []), *([pages.BUSY] if was_busy else [])]
+    return {each: "\n\n".join([pages.markdown(part), *remarks]) for each, part in parts.items()}
 
 
 def publish(tables: Mapping[str, Table], project: Path, *, is_quick: bool, folder: Path | None = None) -> list[str]:
-    """Measure the tables, and write each as soon as it is done. Return the names of those with problems."""
-    end_s, failed = time.monotonic() + TOTAL_S, []
+    """Measure the tables, and write each as soon as it is done. Return the names of those with problems.
+
+    A run of all tables has one caption. Otherwise each table gets its own.
+    """
+    end_s, failed, is_whole = time.monotonic() + TOTAL_S, [], tables.keys() == TABLES.keys()
+    if is_whole and not is_quick:
+        packages = dict.fromkeys(each for table in tables.values() for each in table.packages)
+        pages.write(project, {"caption": pages.caption(packages)})
     for name, table in tables.items():
         began_s = time.monotonic()
         run = Run(is_quick, min(began_s + table.limit_s, end_s), folder)
-        blocks = blocks_of(name, table, run)
+        blocks = blocks_of(name, table, run, has_caption=not is_whole)
         if not is_quick:
             pages.write(project, blocks)
         print(f"## {name} ({time.monotonic() - began_s:.0f} s)\n\n{blocks[name]}\n", flush=True)

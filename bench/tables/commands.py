@@ -53,6 +53,12 @@ def faults(run: Run) -> Rows:
     return [*rows, ["None", "–", duration(found["without_a_fault"]["worst_s"])]]
 
 
+def pools(run: Run) -> Rows:
+    found = _script(run, "several_pools.py", "--busy", "--rounds", run.size(3, 1))
+    times = [duration(found[each]) for each in ("tasksprint", "loky")]
+    return [["Workload", "`Executor()`", "loky"], ["CPU time of a search that opens six pools", *times]]
+
+
 def mapreduce(run: Run) -> Rows:
     rows = [["Workload", "TaskSprint", "Baseline", "Baseline's time"]]
     duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []

@@ -7,6 +7,7 @@ import math
 import os
 import platform
 import re
+import subprocess
 import textwrap
 from collections.abc import Iterable
 from importlib import metadata
@@ -19,6 +20,7 @@ import tasksprint
 PAGES = ("README.md", "docs/benchmarks.md")
 BLOCK = re.compile(r"(<!-- measured: (?P<name>[\w-]+) -->\n)(?P<text>.*?)(<!-- end -->\n)", re.DOTALL)
 LINE_CHARS = 120
+BUSY = "**Other programs were using the machine.**"
 
 Rows = list[list[str]]  # The first row is the header.
 
@@ -46,14 +48,14 @@ def markdown(rows: Rows) -> str:
     return "\n".join([header, "|---|" + "--:|" * (len(rows[0]) - 1), *body])
 
 
-def caption(packages: Iterable[str], *, was_busy: bool) -> str:
+def caption(packages: Iterable[str]) -> str:
     """Say when, where and with what a table was measured."""
-    versions = [f"Python {platform.python_version()}", f"TaskSprint {tasksprint.__version__}"]
+    versions = [f"Python {platform.python_version()}", f"TaskSprint {tasksprint.__version__}{_commit()}"]
     versions += [f"{name} {version}" for name in packages if (version := installed(name))]
     cores, memory_gib = len(os.sched_getaffinity(0)), psutil.virtual_memory().total / 2**30
     machine = f"{cores} cores ({_processor()}) and {memory_gib:.0f} GiB of memory"
     text = f"Measured on {today()} on {machine}, with {', '.join(versions)}."
-    return textwrap.fill(text + " **Other programs were using the machine.**" * was_busy, LINE_CHARS)
+    return textwrap.fill(text, LINE_CHARS)
 
 
 def installed(package: str) -> str:
@@ -66,6 +68,14 @@ def installed(package: str) -> str:
 
 def today() -> str:
     return datetime.date.today().isoformat()
+
+
+def _commit() -> str:
+    command, folder = ["git", "rev-parse", "--short", "HEAD"], Path(tasksprint.__file__).parent
+    try:
+        return f" (commit {subprocess.check_output(command, cwd=folder, text=True, stderr=subprocess.DEVNULL).strip()})"
+    except (OSError, subprocess.CalledProcessError):  # It is not installed from a checkout.
+        return ""
 
 
 def _processor() -> str:

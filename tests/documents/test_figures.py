@@ -34,7 +34,7 @@ def project(tmp_path, monkeypatch):
 def test_each_table_has_one_place_in_the_pages():
     expected = [each for name, table in figures.TABLES.items() for each in (name, *table.excerpts)]
     found = [found["name"] for page in pages.PAGES for found in pages.BLOCK.finditer((PROJECT / page).read_text())]
-    assert sorted(found) == sorted(expected)
+    assert sorted(found) == sorted([*expected, "caption"])
 
 
 def test_the_readme_has_figures_only_in_its_table():
@@ -53,6 +53,12 @@ def test_a_failed_table_loses_its_old_figures_and_stops_no_other(project):
     assert written["faults"].startswith("| Workload | Time |\n|---|--:|\n| Waiting | 3 s |\n\nMeasured on ")
     assert pytest.__version__ in written["faults"]
     assert written["tasks"] == "old"
+
+
+def test_a_run_of_all_tables_has_one_caption(project):
+    tables = dict.fromkeys(figures.TABLES, figures.Table(lambda run: ROWS, 60, ("pytest",)))
+    assert figures.publish(tables, project, is_quick=False) == []
+    assert [name for name, text in blocks(project).items() if pytest.__version__ in text] == ["caption"]
 
 
 def test_a_quick_run_writes_nothing(project):
