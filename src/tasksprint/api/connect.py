@@ -130,10 +130,16 @@ def resolve_address(
 @asynccontextmanager
 async def start_local(cluster: LocalCluster) -> AsyncIterator[ClusterConnection]:
     """Start a local cluster, yield a connection to it, and stop the cluster afterwards. Raises LocalError."""
-    async with cluster:
-        connection = ClusterConnection(cluster.coordinators, cluster.identity, patience_ms=limits.LOCAL_SUBMIT_MS)
-        try:
-            with announced(cluster.identity.cluster, cluster.coordinators, cluster.folder / "secret"):
-                yield connection
-        finally:
-            await connection.close()
+    async with cluster, connected(cluster) as connection:
+        yield connection
+
+
+@asynccontextmanager
+async def connected(cluster: LocalCluster) -> AsyncIterator[ClusterConnection]:
+    """Yield a connection to a local cluster that has been started. The user's commands can find it meanwhile."""
+    connection = ClusterConnection(cluster.coordinators, cluster.identity, patience_ms=limits.LOCAL_SUBMIT_MS)
+    try:
+        with announced(cluster.identity.cluster, cluster.coordinators, cluster.folder / "secret"):
+            yield connection
+    finally:
+        await connection.close()

@@ -91,6 +91,7 @@ class Session:
         """Run another job on the same cluster, and wait for its result."""
         self.opened.result()
         self.open_calls.check_open()
+        self.job.leaves_traces = True
         running = asyncio.run_coroutine_threadsafe(work(self.job.cluster.result()), self.thread.loop)
         try:
             return running.result()
@@ -209,9 +210,11 @@ class Session:
         finally:
             for task in tasks:
                 task.cancel()
+            is_clean = not (job.unfinished or job.leaves_traces or self.open_calls.broken)
             await job.close()
-        if job.nodes is not None and not job.settings.name:  # A named job keeps running, so its nodes do not exit.
-            await job.nodes.exited()
+        # A named job keeps running, so its nodes do not exit.
+        if job.nodes is not None and not job.settings.name and await job.nodes.exited() and is_clean:
+            cluster.mark_clean()
 
     async def _receive_ends(self) -> None:
         while True:

@@ -14,6 +14,11 @@ import uvloop
 from tasksprint.basics.standard_streams import reserve_descriptors
 
 
+def has_real_threads() -> bool:
+    """Return False if gevent has patched the threads."""
+    return type(_thread.get_ident) is BuiltinFunctionType
+
+
 def new_background_loop() -> asyncio.AbstractEventLoop:
     """Return a new event loop, which another thread must run and close.
 
@@ -23,7 +28,7 @@ def new_background_loop() -> asyncio.AbstractEventLoop:
     """
     reserve_descriptors()
     # gevent makes threads share one real thread, which uvloop would block. The standard loop's selector yields.
-    if type(_thread.get_ident) is not BuiltinFunctionType:
+    if not has_real_threads():
         if not hasattr(os, "pidfd_open"):  # Waiting for a child process would block it too.
             raise RuntimeError("gevent's monkey patching is supported only if Python has os.pidfd_open")
         if asyncio._get_running_loop():

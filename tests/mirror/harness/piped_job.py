@@ -59,7 +59,7 @@ class Node:
         command = [sys.executable, *environment[inheritance.OPTIONS].split(), *backends.NODE[1:]]
         node.log = folder.with_name("log")
         with theirs, node.log.open("ab") as log:
-            inherited = {each: each for each in backend.nodes.descriptors}
+            inherited = dict(zip(inheritance.descriptors(environment), backend.nodes.descriptors, strict=True))
             streams = {0: theirs.fileno(), 1: theirs.fileno(), 2: log.fileno()}
             node._link = fork(command, folder, environment, streams | inherited)
         node._link.setblocking(False)

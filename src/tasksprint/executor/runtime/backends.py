@@ -15,9 +15,10 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from tasksprint.api.connect import ClusterAddress, start_local
+from tasksprint.api.connect import ClusterAddress, connected
 from tasksprint.api.notebook import dashboard_command
 from tasksprint.basics.user_warnings import warn_user
+from tasksprint.executor.runtime.kept_daemons import KeptDaemons, daemons_for
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
@@ -26,7 +27,7 @@ from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.transport.background_loop import new_background_loop
+from tasksprint.transport.background_loop import has_real_threads, new_background_loop
 from tasksprint.worker.pickling import given
 
 NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]  # This runs `worker.node`.
@@ -44,6 +45,8 @@ class OpenBackend(Struct, frozen=True):
     listening: Callable[[], Awaitable[None]] | None = None
     dashboard_command: str = ""
     needs: NeededRelease | None = None  # What all jobs of the Executor need of a client.
+    # A function that is called if the job and its workers have ended, and a later Executor could find no trace of them.
+    mark_clean: Callable[[], None] = lambda: None
 
 
 class Backend(Protocol):
@@ -80,15 +83,19 @@ class LocalBackend:
         if warning := fallback_warning():
             warn_user(f"TaskSprint is {warning}")
         self.slots, self.coordinators, self.folder = slots, coordinators, folder
-        self.nodes = LocalNodes()
         self.is_temporary = folder is None
-        self._environment = {
+        variables = {
             **os.environ,  # Copy the environment now, because the cluster starts later in another thread.
             **environment,
             inheritance.ENVIRONMENT: "1",
             inheritance.REPLACED: json.dumps({name: os.getenv(name) for name in environment}),
             inheritance.OPTIONS: " ".join(inheritance.python_options()),
-            inheritance.DESCRIPTORS: ",".join(map(str, self.nodes.descriptors)),
+        }
+        self._kept = daemons_for((slots, coordinators, variables)) if self.is_temporary and has_real_threads() else None
+        self.nodes = LocalNodes() if self._kept is None else self._kept.lend()
+        self._environment = {
+            **variables,
+            inheritance.DESCRIPTORS: ",".join(map(str, (self._kept or self).nodes.descriptors)),
             # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.
             given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
@@ -108,17 +115,39 @@ class LocalBackend:
             environment=self._environment,
         )
 
+    def open(self) -> AbstractAsyncContextManager[OpenBackend]:
+        return self._open_own() if self._kept is None else self._open_kept(self._kept)
+
     @asynccontextmanager
-    async def open(self) -> AsyncIterator[OpenBackend]:
-        cluster = self._cluster()
-        async with start_local(cluster) as connection:
-            folder = cluster.folder / "given"
-            shutil.rmtree(folder, ignore_errors=True)
-            folder.mkdir()
+    async def _open_own(self) -> AsyncIterator[OpenBackend]:
+        async with self._cluster() as cluster, connected(cluster) as connection:
             # The results that the client has cached in earlier runs are found only once it has registered.
             ready = cluster.settled if any(cluster.folder.glob("client-*/cache/*")) else cluster.listening
             command = dashboard_command(cluster.identity.cluster)
-            yield OpenBackend(connection, folder, True, cluster.unless_failed, ready, command)
+            yield OpenBackend(
+                connection, _emptied(cluster.folder / "given"), True, cluster.unless_failed, ready, command
+            )
+
+    @asynccontextmanager
+    async def _open_kept(self, kept: KeptDaemons) -> AsyncIterator[OpenBackend]:
+        try:
+            cluster = await kept.start(self._cluster)
+            async with connected(cluster) as connection:
+                # An earlier Executor's futures remove their files when they are dropped, so the names must differ.
+                folder = Path(tempfile.mkdtemp(prefix="given-", dir=cluster.folder))
+                command = dashboard_command(cluster.identity.cluster)
+                yield OpenBackend(
+                    connection, folder, True, kept.unless_failed, kept.listening, command, mark_clean=kept.mark_clean
+                )
+            shutil.rmtree(folder, ignore_errors=True)
+        finally:
+            await kept.stop_unless_clean()
+
+
+def _emptied(folder: Path) -> Path:
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir()
+    return folder
 
 
 class RemoteBackend(Struct, frozen=True):

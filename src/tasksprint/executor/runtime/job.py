@@ -44,6 +44,7 @@ class ExecutorJob:
         self.may_grow = False  # Whether `workers` is the size of a cluster that may get many more machines.
         self.first_task = 1  # The number of the first task of this process.
         self.may_install = False  # Whether remote workers may be installing packages. The first call's end clears it.
+        self.leaves_traces = False  # Whether the cluster keeps cached results, or has run other jobs for the Executor.
         self.versions, self.left_out = VersionWarnings(thread), LeftOutWarnings(thread)
         # The session's thread, after `open`:
         self.calls: CallerJob
@@ -122,6 +123,7 @@ class ExecutorJob:
     ) -> None:
         """Start a task. With `prints`, its output is printed under `name` before `on_end` is called."""
         self._handlers[task.task] = on_end
+        self.leaves_traces |= bool(task.cache)
         self._output.begin(task.task, prints, name)
         if not (self.is_local or self.is_own) and (task.quorum > 1 or task.name.startswith(STEP_PREFIX)):
             self._output.look_for_notices(task.task)

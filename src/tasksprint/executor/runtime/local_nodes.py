@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import copy
 import fcntl
 import functools
 import logging
@@ -17,7 +18,7 @@ import secrets
 import socket
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from tasksprint.basics.standard_streams import reserve_descriptors
@@ -44,6 +45,7 @@ class LocalNodes:
     def __init__(self) -> None:
         reserve_descriptors()
         self._has_reported = False
+        self._on_close: Callable[[], None] = lambda: None
         self.gate_name = secrets.token_hex(NAME_BYTES // 2)
         self.records, sender = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.records.setblocking(False)
@@ -54,6 +56,15 @@ class LocalNodes:
             # If the script has started without a stream, one of its files may have that descriptor.
             streams = 1 if sys.__stdout__ else null.fileno(), 2 if sys.__stderr__ else null.fileno()
             self.descriptors = Descriptors(*map(os.dup, (*streams, sender.fileno(), gate.fileno())))
+
+    def renewed(self, on_close: Callable[[], None]) -> LocalNodes:
+        """Return copies of the descriptors for another job of the same daemons, with an empty gate."""
+        new = copy.copy(self)
+        new._on_close, new.gate_name = on_close, secrets.token_hex(NAME_BYTES // 2)
+        new.records, new.descriptors = self.records.dup(), Descriptors(*map(os.dup, self.descriptors))
+        os.ftruncate(new.descriptors.gate, 0)
+        os.pwrite(new.descriptors.gate, new.gate_name.encode(), 0)
+        return new
 
     def cancel(self, task: int) -> bool:
         """Prevent the task from starting. Return False if a node has already started it. This is not thread-safe."""
@@ -94,13 +105,14 @@ class LocalNodes:
                 # The filter might fail on a log record about this too.
                 print(f"tasksprint: warning: {FILTER_FAILED % repr(error)}", file=sys.stderr)
 
-    async def exited(self) -> None:
-        """Wait until the nodes that ran calls have exited, so that their exit handlers are not interrupted."""
+    async def exited(self) -> bool:
+        """Wait for the nodes that ran calls, so as not to interrupt their exit handlers. Return whether they exited."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(EXIT_MS / 1000):
                 while not self._try_lock():  # noqa: ASYNC110  (a file lock has no event)
                     await asyncio.sleep(POLL_S)
         self.handle_records()
+        return self._try_lock()
 
     def _try_lock(self) -> bool:
         try:
@@ -113,6 +125,7 @@ class LocalNodes:
         self.records.close()
         for descriptor in self.descriptors:
             os.close(descriptor)
+        self._on_close()
 
 
 @functools.lru_cache(1_024)
