@@ -6,6 +6,7 @@ import sys
 import textwrap
 import threading
 import time
+from pathlib import Path
 
 import psutil
 import pytest
@@ -31,13 +32,17 @@ def is_running(pid):
 def test_a_later_executor_has_the_same_client_and_new_workers(tmp_path, monkeypatch, capfd):
     with Pool(1, os.putenv, ("LEFT", "1")) as pool:
         client, worker = pool.apply(client_and_worker)
-        pool.apply(int)
+        for _ in range(5):
+            pool.apply(int)
     assert not is_running(worker)
     monkeypatch.chdir(tmp_path)
+    os.mkfifo("gate")
     with Executor(1) as ex:
-        running = ex.submit(time.sleep, 0.2)
-        assert ex.submit(print, "cancelled").cancel()  # The earlier Executor has started a task with this number.
-        assert (running.number, ex.submit(os.getppid).result()) == (1, client)
+        running, waiting = ex.submit(Path("gate").read_text), ex.submit(print, "cancelled")
+        wait_until(lambda: waiting.task)
+        is_cancelled = waiting.cancel()  # The earlier Executor has started a task with this number.
+        Path("gate").write_text("open")
+        assert (is_cancelled, running.result(), ex.submit(os.getppid).result()) == (True, "open", client)
         assert ex.submit(os.getcwd).result() == os.getcwd()
         ex.submit(os.system, "echo printed $LEFT").result()
     assert capfd.readouterr().out == "printed\n"
