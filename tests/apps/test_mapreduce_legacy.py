@@ -4,7 +4,7 @@ The expected outputs are those of that release for the same arguments.
 """
 
 import pytest
-from tests.apps.reading import saved
+from tests.data.reading import saved
 
 from tasksprint.apps.mapreduce import command
 

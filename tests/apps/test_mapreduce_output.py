@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.apps.mapreduce_jobs import failure, lines_of
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.apps.mapreduce import command, tables
 from tasksprint.apps.mapreduce.output_parts import OutputParts

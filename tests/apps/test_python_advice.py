@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.apps.reading import saved
+from tests.data.reading import saved
 
 import tasksprint
 from tasksprint.api.jobs.mapreduce import mapreduce_job_for_python

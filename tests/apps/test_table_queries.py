@@ -4,8 +4,8 @@ import random
 from datetime import timedelta
 
 import pytest
-from tests.apps.reading import saved
 from tests.apps.table_jobs import SAME, load_compiled_modules, pyarrow, unchanged
+from tests.data.reading import saved
 
 from tasksprint.apps.mapreduce.task_state import STATE, TaskState
 from tasksprint.data.inputs.notices import Warnings

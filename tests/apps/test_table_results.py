@@ -7,8 +7,8 @@ from decimal import Decimal
 
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
-from tests.apps.reading import saved
 from tests.apps.table_jobs import SAME, load_compiled_modules, parquet, pyarrow, table_in, unchanged
+from tests.data.reading import saved
 
 from tasksprint.apps.mapreduce.join_keys import KeyTypes, mismatches
 

@@ -112,7 +112,7 @@ def test_executor_tests_pass_while_coordinators_and_clients_are_killed(tmp_path)
 cpython_pool = suites.python_pool_tests()
 # `TestInitializers.test_pool_initializer` is left out too. It expects the initializer to run although no call is made.
 POOL_CASES = ("_TestPool", "_TestPoolWorkerErrors", "_TestPoolWorkerLifetime")
-# tests/cluster/test_pool.py checks the behaviour behind each of these in another way.
+# tests/cluster/executor/test_pool.py checks the behaviour behind each of these in another way.
 POOL_LEFT_OUT = {
     "test_make_pool": "it reads the standard pool's private list of processes",
     "test_pool_worker_lifetime": "it reads the standard pool's private list of processes",

@@ -24,7 +24,7 @@ from tasksprint.view.operations import JobSpec
 pytestmark = pytest.mark.faults
 Job = tuple[JobSpec, bytes]
 Verification = Callable[[], Awaitable[None]]
-NODES = Path(__file__).resolve().parents[2] / "nodes"
+NODES = Path(__file__).resolve().parents[3] / "nodes"
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.apps.reading import saved
+from tests.data.reading import saved
 
 
 def run(folder, *words):

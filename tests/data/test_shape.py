@@ -5,7 +5,7 @@ import json
 import msgspec
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
-from tests.apps.reading import saved
+from tests.data.reading import saved
 
 from tasksprint.apps.mapreduce import command
 from tasksprint.data.inputs.shape import shape_of

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.apps.mapreduce import command
 from tasksprint.data.inputs import notices

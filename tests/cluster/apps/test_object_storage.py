@@ -13,8 +13,8 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from tests.apps.publication import check_message, parts, result
-from tests.apps.reading import saved
+from tests.data.publication import check_message, parts, result
+from tests.data.reading import saved
 from tests.peers.fetching import needed
 from tests.peers.store_proxy import store_proxy
 from tests.peers.stores import KEY, PUBLIC, s3_server
@@ -150,7 +150,7 @@ def public_objects(server, prefix):
 
 PUBLISHING = """
 import os, sys
-from tests.apps.publication import publish, steps
+from tests.data.publication import publish, steps
 steps.s3_chunks.UPLOAD_CHUNK_BYTES = 5 << 20
 url, server, old, new = sys.argv[1:]
 proxy, os.environ["AWS_ENDPOINT_URL"] = os.environ["AWS_ENDPOINT_URL"], server
@@ -176,7 +176,7 @@ def interrupted(caller, server, prefix, old, new, is_due, *, kills):
         return "denied" if has_happened and not kills else None
 
     words = [sys.executable, "-c", PUBLISHING, f"s3://{PUBLIC}/{prefix}", server, old, new]
-    root = Path(__file__).parents[2]
+    root = Path(__file__).parents[3]
     with store_proxy(server) as proxy:
         # Closing the proxy then waits for the requests that a killed process has already sent.
         proxy.fault, proxy.daemon_threads = fault, False

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from tests.apps.reading import saved
+from tests.data.reading import saved
 
 from tasksprint import Cluster, Executor
 from tasksprint.api.jobs.input_report import input_totals

@@ -6,7 +6,7 @@ from email.utils import formatdate
 from types import SimpleNamespace
 
 import pytest
-from tests.apps.reading import read
+from tests.data.reading import read
 
 from tasksprint.data.inputs import stores, web
 from tasksprint.data.inputs.listing import InputError

@@ -5,8 +5,8 @@ import json
 
 import pytest
 from tests.apps.mapreduce_jobs import failure
-from tests.apps.publication import RECORD, check_message, parts, publish, result
-from tests.apps.reading import read, saved
+from tests.data.publication import RECORD, check_message, parts, publish, result
+from tests.data.reading import read, saved
 
 from tasksprint.apps.mapreduce import command
 from tasksprint.data.inputs.listing import InputError

@@ -10,7 +10,7 @@ import tarfile
 import zipfile
 
 import pytest
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.data.inputs import segments
 from tasksprint.data.inputs.settings_file import read_json, read_toml

@@ -5,7 +5,7 @@ import json
 
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.data.inputs import json_array
 from tasksprint.sdk import TaskFailed

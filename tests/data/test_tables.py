@@ -10,8 +10,8 @@ import random
 import re
 
 import pytest
-from tests.apps.reading import read, saved
 from tests.apps.table_jobs import advised_columns
+from tests.data.reading import read, saved
 
 from tasksprint.apps.mapreduce import command
 from tasksprint.apps.mapreduce.naming import cannot_be_cut

@@ -5,7 +5,7 @@ import os
 import random
 
 import pytest
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.data.inputs import csv_rows, stores
 from tasksprint.data.inputs.listing import InputError

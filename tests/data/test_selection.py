@@ -8,7 +8,7 @@ import threading
 
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
-from tests.apps.reading import read, read_listing, saved
+from tests.data.reading import read, read_listing, saved
 
 from tasksprint.apps.mapreduce import scheduler
 from tasksprint.data.inputs import stored_arguments, web

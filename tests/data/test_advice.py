@@ -4,7 +4,7 @@ import os
 import re
 
 import pytest
-from tests.apps.reading import read, saved
+from tests.data.reading import read, saved
 
 from tasksprint.apps.mapreduce import command
 from tasksprint.data.inputs import csv_rows, stores

@@ -1,0 +1,1 @@
+"""Tests of `tasksprint run`, `tasksprint map` and the bundled apps on real clusters."""

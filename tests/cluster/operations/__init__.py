@@ -1,0 +1,1 @@
+"""Tests of what an operator does: joining, membership, limits and upgrades, on real clusters."""
