@@ -66,14 +66,13 @@ class Run:
     checkpoint: node_protocol.Input | None = None  # The last checkpoint of an earlier attempt.
     tries: int = 0  # The number of earlier attempts of the task that failed.
     is_rerun: bool = False  # Whether the task has been done before, and its result was lost.
+    listener: RunListener | None = None  # If set, it gets the outcome in place of the owner, in any case.
     cancelled: bool = field(default=False, init=False)
     timed_out: bool = field(default=False, init=False)
 
 
-class NodeOwner(Protocol):
-    """The callbacks through which a `NodeProcess` reports to the code that started it (its *owner*)."""
-
-    def node_ready(self, node: NodeProcess, ready: Ready) -> None: ...
+class RunListener(Protocol):
+    """The callbacks for the outcome of a run."""
 
     def node_done(self, node: NodeProcess, run: Run, done: Done, run_us: int) -> None: ...
 
@@ -86,6 +85,12 @@ class NodeOwner(Protocol):
 
     def node_cancelled(self, node: NodeProcess, run: Run) -> None:
         """Handle the end of a cancelled run. Any result that it produced is ignored."""
+
+
+class NodeOwner(RunListener, Protocol):
+    """The callbacks through which a `NodeProcess` reports to the code that started it (its *owner*)."""
+
+    def node_ready(self, node: NodeProcess, ready: Ready) -> None: ...
 
     def node_progress(self, node: NodeProcess, run: Run, progress: Progress) -> None: ...
 
@@ -273,14 +278,14 @@ class NodeProcess(UserProcess):
             try:
                 self._outcome(run, message)
             except Exception as error:  # The run has already left the queue, so its failure must be reported here.
-                self._owner.node_failed(self, run, "client", describe_defect(error))
+                self._listener(run).node_failed(self, run, "client", describe_defect(error))
                 raise
         elif isinstance(message, Log) and message.has_letter:
             self._owner.node_posted(self)
         elif isinstance(message, Log) and message.retires:
             self.discard("it has reached max_tasks_per_child, or leaks memory")
         elif isinstance(message, Log):
-            about = self.runs[0] if self.runs and self.runs[0].task == message.task else None
+            about = self._owners_head() if self.runs and self.runs[0].task == message.task else None
             self._owner.node_log(self, about, message.text)
         elif isinstance(message, Progress):
             self._owner.node_progress(self, self.runs[0], message)
@@ -290,24 +295,30 @@ class NodeProcess(UserProcess):
             self._stop_timer()
             self._owner.node_ready(self, message)
 
+    def _listener(self, run: Run) -> RunListener:
+        return run.listener or self._owner
+
+    def _owners_head(self) -> Run | None:
+        return self.runs[0] if self.runs and self.runs[0].listener is None else None
+
     def _outcome(self, run: Run, message: Done | Failed) -> None:
         run_us = round(self._task_duration_s * 1e6)
         stderr = self._head_stderr
         if self._timer is not None or self.runs:
             self._new_head()
         if run.cancelled:
-            self._owner.node_cancelled(self, run)
+            self._listener(run).node_cancelled(self, run)
         elif run.timed_out:
-            self._owner.node_failed(self, run, "timeout", _timeout_text(run, stderr))
+            self._listener(run).node_failed(self, run, "timeout", _timeout_text(run, stderr))
         elif isinstance(message, Done):
-            self._owner.node_done(self, run, message, run_us)
+            self._listener(run).node_done(self, run, message, run_us)
         else:
             kind = "disk" if message.disk else "unfit" if message.unfit else "error"
-            self._owner.node_failed(self, run, kind, node_protocol.shortened(message))
+            self._listener(run).node_failed(self, run, kind, node_protocol.shortened(message))
 
     def _on_stderr(self, data: bytes) -> None:
         self._head_stderr = (self._head_stderr + data)[-STDERR_TAIL_BYTES:]
-        self._owner.node_log(self, self.runs[0] if self.runs else None, data.decode("utf-8", "replace"))
+        self._owner.node_log(self, self._owners_head(), data.decode("utf-8", "replace"))
 
     # --- Time and memory limits ---
 
@@ -360,9 +371,9 @@ class NodeProcess(UserProcess):
         self.runs.clear()
         if runs and self._fail_head(runs[0], kind, error):
             runs.pop(0)
-        for run in [run for run in runs if run.cancelled]:
-            self._owner.node_cancelled(self, run)
-        self._owner.node_ended(self, kind, error, [run for run in runs if not run.cancelled])
+        for run in [run for run in runs if run.cancelled or run.listener]:
+            self._listener(run).node_cancelled(self, run)
+        self._owner.node_ended(self, kind, error, [run for run in runs if not (run.cancelled or run.listener)])
 
     def _reason_from_exit(self, child: Child, code: int) -> tuple[str, str]:
         if self._is_overdue() or (self._missed_deadline and code == -signal.SIGKILL):
@@ -378,11 +389,11 @@ class NodeProcess(UserProcess):
         Return False, without reporting anything, if that run counts as not started and can go to another node.
         """
         if head.cancelled:
-            self._owner.node_cancelled(self, head)
+            self._listener(head).node_cancelled(self, head)
         elif head.timed_out:
-            self._owner.node_failed(self, head, "timeout", _timeout_text(head, self._head_stderr))
+            self._listener(head).node_failed(self, head, "timeout", _timeout_text(head, self._head_stderr))
         elif kind in ("crash", "protocol"):
-            self._owner.node_failed(self, head, kind, error)
+            self._listener(head).node_failed(self, head, kind, error)
         else:
             return False
         return True

@@ -3,6 +3,8 @@
 from tests.cluster.actors import classes
 from tests.sim.scripts.events import event
 
+from tasksprint import read_only
+
 
 class Counter(classes.Counter):
     def note(self, text):
@@ -31,3 +33,20 @@ class LockedNode(classes.Node):
     def __init__(self, children):
         super().__init__(children)
         self.lock = classes.count(1)
+
+
+class PlainCounter:
+    """A counter without `async` methods, which would keep its calls in the log."""
+
+    def __init__(self):
+        self.total = 0
+        event("created")
+
+    def add(self, amount):
+        event(str(amount))
+        self.total += amount
+        return self.total
+
+    @read_only
+    def get(self):
+        return self.total

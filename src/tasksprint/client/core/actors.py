@@ -11,6 +11,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
+from tasksprint.wire.direct import Request
 
 
 class HostedActor(Struct, eq=False):
@@ -20,6 +21,14 @@ class HostedActor(Struct, eq=False):
     number: int
     node: NodeRecord | None = None
     steps: dict[AttemptId, AttemptRecord] = {}  # The live attempts, in any state.
+    last_step: int = 0  # The highest task number that has been assigned.
+    has_limits: bool = False  # Whether a step has had an option that the client enforces.
+    last_serial: int = 0  # That of the latest direct call.
+
+    def add(self, attempt: AttemptRecord) -> None:
+        assign, self.steps[attempt.id] = attempt.assign, attempt
+        self.last_step = max(self.last_step, assign.task)
+        self.has_limits |= bool(assign.memory or assign.timeout_ms or assign.side_effects)
 
     def next_step(self) -> AttemptRecord | None:
         """Return the first step if it can be sent to the node, or else None."""
@@ -56,6 +65,16 @@ class HostedActors:
         if key not in self._actors:
             self._actors[key] = HostedActor(*key)
         return self._actors[key]
+
+    def admit(self, job: int, request: Request) -> NodeRecord | None:
+        """Return the node for a direct call, or None if the actor is not idle here, or the request is outdated."""
+        actor = self._actors.get((job, request.actor))
+        if actor is None or actor.steps or actor.has_limits:
+            return None
+        if actor.last_step > request.after or actor.last_serial >= request.serial:
+            return None
+        actor.last_serial = request.serial
+        return actor.node
 
     def remove(self, attempt: AttemptRecord) -> None:
         actor = self.of(attempt)

@@ -21,6 +21,7 @@ from tasksprint.client.core.effects import Effect, Inputs
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.view.client_changes import JobInfo
+from tasksprint.wire import direct
 
 # Of this many nodes that are killed as they start, one counts as a failed start, in case the program exhausts memory.
 KILLED_STARTS = 4
@@ -80,7 +81,16 @@ class Slots:
 
     def expect_step(self, attempt: AttemptRecord) -> None:
         """Record a new attempt of an actor's step, so that no later step overtakes it while it waits for its inputs."""
-        self._actors.of(attempt).steps[attempt.id] = attempt
+        actor, name = self._actors.of(attempt), attempt.assign.name
+        actor.add(attempt)
+        call = name.removeprefix(direct.STOP_PREFIX)
+        if actor.node is not None and call != name and call.isdecimal():
+            self._effects.append(effects.CancelRun(actor.node.number, actor.job, int(call), 0, False))
+
+    def admit_direct(self, job: int, request: direct.Request) -> int:
+        """Return the number of the node that may run a direct call now, or 0."""
+        node = self._actors.admit(job, request)
+        return 0 if node is None else node.number
 
     def end_job(self, job: int) -> None:
         """Stop the job's nodes. All its attempts must have ended already."""

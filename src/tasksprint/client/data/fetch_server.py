@@ -14,6 +14,7 @@ from tasksprint.basics.names import is_id
 from tasksprint.client.core import effects
 from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.data.caller_uploads import CallerUploads
+from tasksprint.client.data.direct_server import DirectCall
 from tasksprint.client.data.followers import Follower
 from tasksprint.client.data.integrity import IntegrityChecker
 from tasksprint.client.data.letter_server import LetterServer
@@ -21,9 +22,10 @@ from tasksprint.client.data.output_store import KEPT, OutputStore
 from tasksprint.client.data.permits import PresentedPermits
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.job_logs import JobLogs
+from tasksprint.programs.node_process import NodeProcess
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link
-from tasksprint.wire import letters
+from tasksprint.wire import direct, letters
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER
 from tasksprint.wire.results import Piece, Result, piece_digest
@@ -43,6 +45,7 @@ class FetchServerOwner(Protocol):
     identity: Identity
     output_store: OutputStore
     logs: JobLogs
+    _nodes: dict[int, NodeProcess]
 
     def now_ms(self) -> int: ...
     def soon(self) -> None: ...
@@ -105,6 +108,9 @@ class FetchServer:
                     link.send(wire.encode(wire.Pong()))
                 case wire.GetLog(what=letters.COLLECT | letters.DELIVER) if is_id(message.job_id):
                     self.letters.requested(link.data, message)
+                case wire.GetLog(what=direct.CALL) if is_id(message.job_id):
+                    call = DirectCall(partial(self._send_log, link.data, message.request))
+                    call.start(message, partial(self._admit, message.job_id), self._owner.job_folder(message.job_id))
                 case wire.GetLog():
                     self._log(link, message)
                 case wire.Offer():
@@ -114,6 +120,12 @@ class FetchServer:
                 case _:
                     self._owner.uploads.handle_message(link, message)
         self._owner.soon()
+
+    def _admit(self, job_id: str, request: direct.Request) -> NodeProcess | None:
+        core = self._owner.core
+        if core.leaving or job_id not in core.numbers:
+            return None
+        return self._owner._nodes.get(core.slots.admit_direct(core.numbers[job_id], request))
 
     def _is_allowed(self, link: Link, message: wire.ToSupplier) -> bool:
         """Return whether a submitter, viewer or client may send this message.
@@ -253,7 +265,8 @@ class FetchServer:
         self._send_log(link.data, message.request, data)
 
     def _send_log(self, link: int, request: int, data: bytes) -> None:
-        self._outgoing[link].send(request, digest(b"log"), Piece(len(data), piece_digest(data), False, data))
+        if link in self._outgoing:
+            self._outgoing[link].send(request, digest(b"log"), Piece(len(data), piece_digest(data), False, data))
 
     def serve(self, effect: effects.Serve) -> None:
         outgoing, integrity = self._outgoing.get(effect.link), self._owner.integrity

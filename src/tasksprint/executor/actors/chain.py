@@ -4,7 +4,7 @@ The cluster replays the chain by itself after a failure, even while no caller is
 what the steps are. If a step fails for good, because a call is killed, times out or keeps crashing its process, the
 later steps fail with it. Their calls are then sent again on top of the last good step, so the failed call has no effect
 on the object. If a replay differs but none of its answers has been given yet (see `saving`), the actor goes back to its
-last save in the same way.
+last save in the same way. Quick calls that the script waits for need no steps (see `direct`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from concurrent.futures import CancelledError
 from functools import partial
 from itertools import islice, takewhile
 from pickle import PicklingError
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
@@ -26,9 +26,10 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.actors import answers
 from tasksprint.executor.actors.batching import Batcher, may_differ
 from tasksprint.executor.actors.definition import Definition
+from tasksprint.executor.actors.direct import QUICK_S, DirectCalls
 from tasksprint.executor.actors.method_call import MethodCall, Restart, label_of
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
-from tasksprint.executor.actors.saving import COSTLY_TOTAL_S, SavedStates, SaveSchedule
+from tasksprint.executor.actors.saving import COSTLY_TOTAL_S, Link, SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
 from tasksprint.executor.actors.suspended import BLOCKED_S, SuspendedCalls
 from tasksprint.executor.futures import CallRequest
@@ -68,13 +69,6 @@ POLL_S, POLL_MAX_S = 0.02, 0.25  # The time for which a step waits for overlappi
 _logger = logging.getLogger("tasksprint")
 
 
-class Link(NamedTuple):
-    """A step that later steps can build on."""
-
-    task: int
-    may_have_state: bool  # Whether the step tries to save the object.
-
-
 class Pool(Protocol):
     """The pool that an actor belongs to, as the actor sees it."""
 
@@ -101,9 +95,10 @@ class ActorChain(Resident):
         self.is_dropped = False  # Whether no more calls can come.
         self._constructor: tuple[CallRequest, int] | None = None  # The constructor's request and seed, until sent.
         self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
-        self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
+        self._tail = Link(0, False)  # The latest step that was sent.
         self._schedule, self._states = SaveSchedule(definition.options["saves"]), SavedStates()
         self._suspended = SuspendedCalls(self, self._poll_suspended, lambda: not self.is_dropped or self._is_busy)
+        self._direct = DirectCalls(self, self._on_direct_end)  # Its call stays first in the queue.
 
     def __str__(self) -> str:
         return f"actor {self.name!r} ({self.tasks.kind})" if self.name else f"actor {self.tasks.kind}"
@@ -157,6 +152,8 @@ class ActorChain(Resident):
             self.calls.kill(step.task)
         elif call.is_suspended:
             self._poll_suspended()
+        if call.was_direct and not is_held and self.error is None:
+            self._stop_direct(call)
         return call.is_killed or isinstance(call, Restart)  # It is too late to kill a restart.
 
     def drop(self) -> None:
@@ -186,6 +183,8 @@ class ActorChain(Resident):
             return
         if self._is_adopting or (self._constructor is not None and not self._send_constructor(*self._constructor)):
             return
+        if self._direct.call is not None or self._send_direct():
+            return
         if not (self.is_ready or self.flight):
             self._send_calls([], self._tail)  # An empty step, which succeeds once the object has been rebuilt.
         most = ahead or (NAMED_AHEAD if self.residents.job.settings.name else AHEAD)
@@ -195,6 +194,7 @@ class ActorChain(Resident):
                 return
             if not ahead and self._must_wait(first):
                 break
+            self._log_direct_state()
             count, is_full = self.batcher.size(takewhile(self._is_plain, self.queue))
             if not (is_full or ahead or count < len(self.queue)) and sent >= SMALL_AHEAD:
                 break
@@ -408,6 +408,60 @@ class ActorChain(Resident):
         self._schedule.timer_s = math.inf
         self.send_soon()
 
+    # --- Direct calls ---
+
+    def _send_direct(self) -> bool:
+        """Send the only call that is waiting straight to the actor's node, if it is suitable. Return whether it is."""
+        if self.flight or not self._is_next_ready() or len(self.queue) > 1 or not self._may_go_direct(self.queue[0]):
+            return False
+        self._save_if_due()
+        if self.flight or not self.residents.begin([call := self.queue[0]]):
+            return False
+        assert call.request is not None
+        self._direct.send(call, [call.method, self.residents.seed_of(call.number), call.request.arguments.blob])
+        return True
+
+    def _may_go_direct(self, call: MethodCall) -> bool:
+        """The options that the cluster enforces need a task, and so do inputs and code that the node lacks."""
+        options, request, states = self.definition.options, call.request, self._states
+        if not self._direct.accepts(call) or self.name or self.pool or self.residents.job.settings.name:
+            return False
+        if not self.batcher.is_enabled or options["side_effects"] or options["memory"] or options["prints"] is not None:
+            return False
+        if request is None or request.arguments.given or request.table.blob:
+            return False
+        is_saved = self._schedule.holds_answers and self._schedule.may_join and self._tail.task == states.safe
+        if states.held or self._may_suspend or self._must_wait(call) or not (is_saved or call.op == steps.READ):
+            return False
+        is_small = self.batcher.result_bytes([call]) <= steps.JOINED_CHARS
+        return is_small and self.batcher.seconds([call]) < QUICK_S and request.modules <= self.definition.modules
+
+    def _on_direct_end(self, call: MethodCall, values: dict[str, bytes]) -> None:
+        if values:
+            times = json.loads(values["took_s"])
+            self._direct.note_save(times.pop(steps.SAVE_TIME, {}).get("cpu", 0.0))
+            self.batcher.measure(times, len(values["value"]))
+            self.queue.popleft()
+            answers.give(self, SentStep(0, call.op, value=values["value"][1:-1].decode()), [call])
+        else:
+            call.is_alone = True  # A node recognizes the call only in a step of its own.
+        self._send_now()
+        self.residents.thread.notify()
+
+    def _log_direct_state(self) -> None:
+        """Continue the chain from the state that direct calls have left."""
+        if (step := self._direct.take_state(task := self.calls.next_task)) is not None:
+            restore = self.tasks.task((task, self.number), "(restore)", step, Inputs(), (), with_setups=False)
+            self.start(SentStep(task, steps.RESTORE), restore)
+            self._tail = Link(task, True)
+
+    def _stop_direct(self, call: MethodCall) -> None:
+        """End a direct call that may still be running, and hold up the steps."""
+        if call is self._direct.call:
+            self._direct.forget()
+        task = self.tasks.stop(self.calls.next_task, self.number, call.number)
+        self.residents.job.start(task, lambda end: self.residents.release(end.task))
+
     # --- Restarts ---
 
     @property
@@ -451,7 +505,7 @@ class ActorChain(Resident):
             self.residents.reject(call, outcomes.failure(f"the restart of {self}", end.error))
             return
         self._confirm(step)
-        self._tail, self._states.answered = self._confirmed, step.task
+        self._tail, self._states.answered = self._states.confirmed, step.task
         self._schedule.changed(self.now_s, 0.0)
         self._describe()
         self.residents.open_calls.resolve(call, None)
@@ -462,11 +516,12 @@ class ActorChain(Resident):
         unanswered = [(step.task, call) for step in (*states.held, *self.flight) for call in step.calls]
         calls = [call for _, call in sorted(unanswered + states.awaited, key=lambda each: each[0])]
         self._kill_steps()
-        for task in {*states.tasks, self._confirmed.task} - {states.safe}:
+        for task in {*states.tasks, self._states.confirmed.task} - {states.safe}:
             self.residents.release(task)
         self._states, self._schedule = SavedStates(), SaveSchedule(self._schedule.mode)
         self._states.tasks, self._states.safe = [states.safe], states.safe
-        self._tail = self._confirmed = Link(states.safe, True)
+        self._tail = self._states.confirmed = Link(states.safe, True)
+        self._direct.go_back(states.safe)
         self._describe(resumes=states.safe)
         return calls
 
@@ -480,6 +535,7 @@ class ActorChain(Resident):
 
     def handle(self, step: SentStep, end: End) -> None:
         kind, description = split_failure(end.error)
+        self._direct.on_step(step, end)
         if self._is_restarting:
             self._restarted(step, end)
         elif kind == ACTOR_FAILED and self._states.held and max(self._states.answered, 1) <= self._states.safe:
@@ -505,7 +561,8 @@ class ActorChain(Resident):
                 self.warn(
                     subject, f"may differ after a failure: {json.loads(end.values['doubt'])}", for_each_actor=True
                 )
-            {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
+            if step.op != steps.RESTORE:
+                {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()
 
@@ -515,9 +572,9 @@ class ActorChain(Resident):
         if step.op == steps.READ:
             self.residents.release(step.task)
             return
-        if self._confirmed.task and self._confirmed.task not in self._states.tasks:
-            self.residents.release(self._confirmed.task)
-        self._confirmed = Link(step.task, step.op == steps.SAVE or step.has_saved)
+        if self._states.confirmed.task and self._states.confirmed.task not in self._states.tasks:
+            self.residents.release(self._states.confirmed.task)
+        self._states.confirmed = Link(step.task, step.op in (steps.SAVE, steps.RESTORE) or step.has_saved)
         self._states.history.append((step.task, step.requests))
 
     def _created(self, step: SentStep, end: End) -> None:
@@ -539,7 +596,7 @@ class ActorChain(Resident):
         else:
             self._answer(step)
         if step.has_saved:
-            self._tail = self._confirmed
+            self._tail = self._states.confirmed
             self._schedule.sent()
             self._saved(replace(step, calls=[]), end, save_times)
 
@@ -645,7 +702,7 @@ class ActorChain(Resident):
                 again.append(call)
         if step.op == steps.READ and self.pool is None:
             for call in reversed(again):
-                self._send_calls([call], self._confirmed, is_oldest=True)
+                self._send_calls([call], self._states.confirmed, is_oldest=True)
             return
         if step.op == steps.SAVE:
             self._schedule.failed(0.0)
@@ -662,7 +719,7 @@ class ActorChain(Resident):
             step = self.flight.popleft()
             self.abandon(step)
             calls += step.calls
-        self._tail, self._schedule.in_flight = self._confirmed, 0
+        self._tail, self._schedule.in_flight = self._states.confirmed, 0
         self._schedule.changed(self.now_s, 0.0)
         return calls
 
@@ -716,7 +773,7 @@ class ActorChain(Resident):
                 row["broken_by"],
             )
         self._states.tasks, self._states.safe = row["saves"], row["safe"]
-        self._tail = self._confirmed = Link(row["last"], row["last"] in self._states.tasks)
+        self._tail = self._states.confirmed = Link(row["last"], row["last"] in self._states.tasks)
         self._states.answered = 0 if row["last"] == row["safe"] else row["last"]
         if self._schedule.holds_answers and row.get("recovery") == "replay":
             self._describe()  # The next save shows whether that is still so, and why.
@@ -754,18 +811,19 @@ class ActorChain(Resident):
             self.enqueue(call)
 
     def stop(self, error: BaseException) -> None:
-        if self.name and self._confirmed.task:
+        if self.name and self._states.confirmed.task:
             self.error = None  # A failed actor is still on the cluster.
         super().stop(error)
         if not self.residents.open_calls.broken:
-            for task in {*self._states.tasks, *self.tasks.setups.stored, self._confirmed.task} - {0}:
+            for task in {*self._states.tasks, *self.tasks.setups.stored, self._states.confirmed.task} - {0}:
                 self.residents.release(task)
-        self._states, self._confirmed, self.tasks.setups = SavedStates(), Link(0, False), Setups()
+        self._states, self.tasks.setups = SavedStates(), Setups()
 
     def on_stopped(self, error: BaseException) -> None:
         calls = [*(call for step in (*self._states.held, *self.flight) for call in step.calls), *self.queue]
         waiting = [*self._suspended.calls.values(), *(call for _, call in self._states.awaited)]
         self._suspended.calls.clear()
+        self._direct.forget()
         self._constructor, self._states.awaited = None, []
         self.queue.clear()
         self._states.held.clear()

@@ -206,7 +206,7 @@ class Letters:
 
     def _step_of(self, task: int) -> tuple[ActorChain, SentStep] | None:
         chains = (each for each in self._residents.live if isinstance(each, ActorChain) and each.flight)
-        return next(((chain, step) for chain in chains for step in chain.flight if step.task == task), None)
+        return next(((chain, step) for chain in chains for step in chain.flight if step.runs_as(task)), None)
 
     def _wait(self, record: _Record, chain: ActorChain, step: SentStep) -> None:
         """Record that an actor waits for a call. If that closes a cycle, fail the newest call in it.

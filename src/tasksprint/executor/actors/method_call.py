@@ -52,6 +52,7 @@ class MethodCall(HeldOutcome, AwaitableFuture):
 
     is_alone = False  # Whether the call needs a step of its own.
     is_killed = False
+    was_direct = False  # Whether the call has been sent straight to the actor's node (see `direct`).
     is_suspended = False  # Whether the call has outlasted its step, to wait for a later call.
     polls = 0  # For a call that overlaps with others: in how many steps it has not ended.
 

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tasksprint.basics.user_warnings import user_line
+from tasksprint.executor.actors.direct_links import DirectLinks
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
@@ -45,6 +46,10 @@ class SentStep(Struct, eq=False):
     if_cheap: bool = False  # Whether it saves the object only if that is cheap.
     overlaps: bool = False  # Whether its calls overlap, and may outlast it.
 
+    def runs_as(self, task: int) -> bool:
+        """Return whether a node that names this task runs the step. A direct call runs under its own number."""
+        return task == self.task or (len(self.calls) == 1 and self.calls[0].was_direct and self.calls[0].number == task)
+
     @property
     def has_saved(self) -> bool:
         return self.end is not None and "saved" in self.end.values
@@ -57,6 +62,7 @@ class Services(Protocol):
     thread: SessionThread
     open_calls: OpenCalls
     arguments: FutureArguments
+    links: DirectLinks
     live: dict[Resident, None]
     warned: set[tuple[object, ...]]
     failures: MutableMapping[int, BaseException]
@@ -149,7 +155,8 @@ class Resident:
 
     def on_end(self, step: SentStep, end: End) -> None:
         """Record the end of a step, and fetch its value if that did not come through the log."""
-        has_value = end.state == "done" and step.op != steps.SAVE and not {"broken", "diverged"} & end.values.keys()
+        has_value = end.state == "done" and step.op not in (steps.SAVE, steps.RESTORE)
+        has_value = has_value and not {"broken", "diverged"} & end.values.keys()
         if has_value and "value" not in end.values:
             self.residents.thread.in_background(self._fetch(step, end))
             return

@@ -18,6 +18,7 @@ from tasksprint.basics import codec
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.direct_links import DirectLinks
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.actors.method_call import FIRST_NUMBER, RESTART, MethodCall, Restart
@@ -54,7 +55,7 @@ class Residents:
         self._method_numbers = itertools.count(FIRST_NUMBER + 1)
         # The session's thread:
         self._watcher = Watcher(self)
-        self.post_office = PostOffice(self)
+        self.post_office, self.links = PostOffice(self), DirectLinks(job)
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         # The errors of the failed actors, by `id`, until a call raises one.

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from typing import NamedTuple
 
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import SentStep
@@ -98,6 +99,13 @@ class SaveSchedule:
         self.in_flight -= 1
 
 
+class Link(NamedTuple):
+    """A step that later steps can build on."""
+
+    task: int
+    may_have_state: bool  # Whether the step tries to save the object.
+
+
 class SavedStates:
     """The saved states of one actor. A state is *safe* once it survives the loss of a client."""
 
@@ -107,6 +115,7 @@ class SavedStates:
         self.awaited: list[tuple[int, MethodCall]] = []  # The user's requests to save, whose states are not safe yet.
         self.history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
         self.unsafe_s = 0.0  # Since when a state has been waiting for its copy.
+        self.confirmed = Link(0, False)  # The latest step that has succeeded, apart from reads.
         self.confirmed_s = 0.0  # When the latest step succeeded.
         self.held: deque[SentStep] = deque()  # The steps that have ended, and whose answers wait for a save.
         self.problem = ""  # Why the latest attempt to save has failed, unless it was only for the size.

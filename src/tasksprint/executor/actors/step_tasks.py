@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tasksprint import limits
 from tasksprint.executor.actors.held_outcome import HeldOutcome
@@ -19,6 +20,7 @@ from tasksprint.executor.runtime.task_builder import INPUT, MODULES, PYTHON, STE
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
+from tasksprint.wire.direct import STOP_PREFIX
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.pickling import blobs
@@ -26,6 +28,7 @@ from tasksprint.worker.pickling import blobs
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
 INLINE_CHARS = 200  # A longer part of an actor's code is stored in a task of its own, and not repeated in steps.
 KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged", "doubt", "unfinished", "woken"]
+KEYS += ["direct"]
 # The options that apply to actors and streams. The others are refused.
 OPTIONS = ("cores", "memory", "gpus", "labels", "retries", "timeout_s", "side_effects", "prints", "saves")
 
@@ -167,6 +170,10 @@ class StepTasks:
         arguments = msgspec.json.encode({"data": blob})
         fields: dict[str, Any] = self._fields | {"timeout_ms": 0}
         return StartTask(task, MODULES, arguments, actor=actor, **fields)
+
+    def stop(self, task: int, actor: int, call: int) -> StartTask:
+        """Return a step that does nothing. When the actor's client gets it, it ends that direct call."""
+        return replace(self.data(task, actor, blobs.text(blobs.VALUE, b"")), name=f"{STOP_PREFIX}{call}")
 
     def task(
         self,

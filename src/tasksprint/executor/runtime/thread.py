@@ -115,6 +115,11 @@ class SessionThread:
             self._scheduled.add(action)
             self.loop.call_soon(self._on_timer, action)
 
+    def perform(self, action: Callable[..., object], *arguments: Any) -> None:
+        """Run the action now, for a callback that the loop has not got from this class."""
+        if not self._is_abandoned:
+            self._perform(action, arguments)
+
     def later(self, delay_s: float, action: Callable[[], None]) -> None:
         self.loop.call_later(delay_s, self._on_timer, action)
 

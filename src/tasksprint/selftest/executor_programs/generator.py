@@ -19,6 +19,7 @@ KINDS = {
     "actors": 0.5,
     "streams": 0.3,
     "handles": 0.15,
+    "awaited": 0.2,
 }
 # The kind whose Executor has a name and whose script is killed, and the probability of such a program. It has none of
 # the kinds above, because they expect a new job.

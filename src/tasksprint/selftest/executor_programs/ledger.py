@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import time
 from typing import Any
 
 from tasksprint.selftest.executor_programs.functions import crash, draw, inflate, mix
@@ -37,6 +38,11 @@ class Ledger:
     def add_random(self, drawn: float | None = None) -> int:
         """Add a random number. The reference object is given the number that the actor must draw."""
         return self.add(int(1e6 * (draw() if drawn is None else drawn)))
+
+    def add_time(self, now: int | None = None) -> int:
+        """Add the time, and return it. The reference object is given the time that the actor has returned."""
+        self.add(now := time.time_ns() if now is None else now)
+        return now
 
     @read_only
     def read(self, number: int = 0, pause_s: float = 0) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tasksprint.client.data.direct_server import DirectCall
 from tasksprint.client.data.letter_server import LetterServer
 from tasksprint.limits import RETURN_MS
 from tasksprint.selftest.checkers.saved_actors import SavedActorChecker
@@ -39,14 +40,15 @@ class ExecutorCluster(ScriptCluster, CheckedCluster):
 
     def _prepare(self, patch: Patch) -> None:
         super()._prepare(patch)
-        if not {"actors", "handles", generator.NAMED}.isdisjoint(self._kinds):
+        if not {"actors", "awaited", "handles", generator.NAMED}.isdisjoint(self._kinds):
             # The arguments of a step that saves an actor change later, which is allowed only below this limit.
             patch.set(task_pages, "LARGE_BYTES", vars(saved_states)["LARGE_BYTES"])
         if self.world.has("letters cut", self.world.seed % 2 == 1):
             patch.wrap(LetterServer, "requested", self._cutting)
+            patch.wrap(DirectCall, "start", self._cutting)
 
     def _cutting(self, requested: Callable[..., None]) -> Callable[..., None]:
-        """Wrap a client's handler of a request for letters, so that the script sometimes loses that client."""
+        """Wrap a client's handler of letters or of a direct call, so that the script sometimes loses that client."""
         world = self.world
 
         def cut(client: str) -> None:

@@ -8,6 +8,9 @@ that is repeated or interrupted cannot change it twice.
 An `async` call that only a later call can wake is *suspended*: its step ends without it, and the step that wakes it
 reports its outcome. Nothing runs in between, so a replay suspends and wakes it at the same points. No state is saved
 while a call is suspended.
+
+A *direct* call comes from the script, and is no task (see `executor.actors.direct`). The node keeps its outcome, so
+that a step with the same call *adopts* it instead of running it again.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from time import monotonic, process_time
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from xxhash import xxh3_64, xxh3_128
 
@@ -82,6 +85,15 @@ class Check:
         return " ".join(f"{method}:{found.hexdigest()[:8]}{error}" for method, found, error in self._runs)
 
 
+class _Direct(NamedTuple):
+    """The latest direct call."""
+
+    calls: list[list[Any]]
+    before: str  # The object's token before the call,
+    after: str  # and after it.
+    result: dict[str, Any]  # Its piece "value" is a function that returns the piece, if that is a file.
+
+
 class ActorNode:
     """The object of the one actor that this process serves."""
 
@@ -99,6 +111,7 @@ class ActorNode:
         self._suspended: dict[int, Any] = {}  # The task of each suspended call, by the call's seed.
         self._keeps_seeds = False
         self._work_s = 0.0  # The duration of the latest steps that have changed the object.
+        self._direct: _Direct | None = None
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
         """Run a step, and return its result. `chain` has the previous step's token and, if it saved, its state."""
@@ -108,6 +121,8 @@ class ActorNode:
         op = step["op"]
         if op == steps.RESTORE:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
+        if step.get("direct"):
+            return self._run_direct(step)
         if op == steps.MAIL:
             files = self._node.worker.load(step["files"])
             letters = mailbox.serve(self._node.work, files, collects=step.get("collects", False))
@@ -123,17 +138,60 @@ class ActorNode:
         assert isinstance(token, str)
         if token.startswith(BROKEN):
             return {"token": token, "state": "", "broken": token[1:]}
-        if token != self._token or not token:
+        adopted = self._adopt(step, token)
+        if adopted is None and (token != self._token or not token):
             if not state:
                 return {"token": "", "state": "", "stale": True}
             self._restore(step, token, state)
         if op == steps.SAVE:
             return self._save(step)
-        result = self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
+        return self._completed(step, adopted or self._run_calls(step, durable))
+
+    def _run_calls(self, step: Step, durable: bool) -> dict[str, Any]:
+        return self._read(step, durable) if step["op"] == steps.READ else self._call_all(step, durable)
+
+    def _completed(self, step: Step, result: dict[str, Any]) -> dict[str, Any]:
         if step.get("saves"):
             result = self._with_state(result)
+        if not self._is_async:  # Otherwise the object may change between a direct call and its step.
+            result = result | {"direct": self._token}
         # Every step reports this, because the script does not see the results of those that are replayed.
         return {"doubt": _brief(doubt)} | result if (doubt := saves.restore_doubt()) else result
+
+    def _run_direct(self, step: Step) -> dict[str, Any]:
+        """Return the result of a direct call if the script may give its answer, and otherwise nothing."""
+        token, node = step["token"], self._node
+        if token != self._token or not token:
+            return {}
+        running.begin(node.work, refusal=NO_CHECKPOINTS).is_muted = True
+
+        def piece(kind: str, pickled: bytes, buffers: blobs.Buffers, name: str) -> Any:
+            make = partial(node.piece, kind, pickled, buffers, name)
+            return make() if blobs.is_small(pickled, buffers) else make  # Only a task has a directory for files.
+
+        self._direct, self._node = None, node._replace(piece=piece)
+        try:
+            result = self._run_calls(step, False)
+            self._direct = _Direct(step["calls"], token, self._token, result)
+            result = self._completed(step, result)
+        finally:
+            self._node = node
+        is_whole = type(result["value"]) is str and (step["op"] == steps.READ or "saved" in result)
+        if not is_whole or "doubt" in result or "direct" not in result:
+            return {}
+        return {key: result[key] for key in ("value", "took_s", "direct", "state") if key in result}
+
+    def _adopt(self, step: Step, token: str) -> dict[str, Any] | None:
+        """Return the result that the step's call has had as a direct call, or None if it has yet to run."""
+        direct = self._direct
+        if direct is None or (direct.calls, direct.before, direct.after) != (step.get("calls"), token, self._token):
+            return None
+        self._direct, result = None, direct.result
+        if callable(result["value"]):
+            result["value"] = result["value"]()
+        if step["op"] == steps.CHANGE:  # A replay of the step must arrive at the same token.
+            self._token = result["token"] = self._next_token(token, result["check"])
+        return result
 
     def _set_up(self, step: Step) -> None:
         """Load the actor's code. A process that has had an object before may hold its traces, and is replaced."""
@@ -180,7 +238,7 @@ class ActorNode:
             }
         check.add("__init__", None, None)
         self._saver.constructors_threads = self._outside.threads()
-        self._token = self._next_token("", check)
+        self._token = self._next_token("", check.text())
         return {
             "token": self._token,
             "check": check.text(),
@@ -242,7 +300,7 @@ class ActorNode:
         }
         if unfinished or woken:
             result |= {"unfinished": unfinished, "woken": list(woken)}
-        self._token = self._next_token(token, check) if changes else token
+        self._token = self._next_token(token, check.text()) if changes else token
         if changes and calls:
             self._work_s = max(monotonic() - step_began_s, self._work_s / 2)
         return result | {"token": self._token, "check": check.text()} if changes else result
@@ -373,8 +431,8 @@ class ActorNode:
         context: AbstractContextManager[None] = _event_loop().as_current() if self._is_async else _NO_CONTEXT
         return context
 
-    def _next_token(self, token: str, check: Check) -> str:
-        return xxh3_128(f"{token} {self._node.work.task} {check.text()}".encode()).hexdigest()
+    def _next_token(self, token: str, check: str) -> str:
+        return xxh3_128(f"{token} {self._node.work.task} {check}".encode()).hexdigest()
 
     def _with_state(self, result: dict[str, Any]) -> dict[str, Any]:
         """Add the saved object to the result of calls, if the log can have both. The calls then never run again.

@@ -54,12 +54,13 @@ class Step(TypedDict, total=False):
     may_suspend: bool  # For CHANGE, whether an `async` call that waits for a later call may outlast the step.
     cancels: list[int]  # For CHANGE, the seeds of the suspended calls to cancel.
     saves: bool  # For CHANGE, whether to save the object too if it fits into the log. Release 0.4 ignores this.
+    direct: bool  # Whether this is no task, but a call that the script has sent straight to the node.
     if_small: bool  # For SAVE, whether to give up unless the state fits into the log,
     if_cheap: bool  # or else is within `cheap_bytes`.
     requested: bool  # For SAVE, whether the user has called `Executor.save`.
     files: Blob  # For MAIL, the pickled files to write,
     collects: bool  # and whether to wait for letters.
-    token: str  # For RESTORE, the token of the state.
+    token: str  # For RESTORE, the token of the state. For a direct call, that which the object must have.
     state: str  # For RESTORE, the pickled object.
     position: int  # For TAKE, the number of items that the caller has received.
     fingerprint: str  # For TAKE, the fingerprint of those items.
