@@ -104,7 +104,9 @@ class Join:
     @staticmethod
     def _pair(item: Any) -> Any:
         if type(item) is dict:  # A row of two columns would give their names.
-            raise TypeError(f"join needs (key, value) pairs, but got the row {item!r:.200}: use map first")
+            raise TypeError(
+                f"join needs (key, value) pairs, but got the row {item!r:.200}: use map first, or join(on=...)"
+            )
         return item
 
     def items(self, values: Iterable[bytes]) -> Items:
@@ -346,7 +348,7 @@ class Collection:
         if not all(verbs and isinstance(verbs[-1], OnTables) for verbs in chains):
             raise ValueError(
                 "map_tables must follow read, map_tables, aggregate, or a join whose two sides end in map_tables. "
-                "The same holds for aggregate"
+                "The same holds for aggregate. To join two tables, name the column with join(on=...)"
             )
         if not is_join:
             return self._with(verb)

@@ -73,7 +73,10 @@ class MapReduceJob:
         if "map_table" in maps[1:]:
             raise ValueError(f"the job has both {maps[0]} and map_table: leave one out")
         if "columns" in functions and maps != ["map_table"]:
-            raise TypeError("the option 'columns' needs map_table, or is an argument of a collection's map_tables")
+            raise TypeError(
+                "the option 'columns' needs map_table, or a collection's map_tables, aggregate or join(on=...) "
+                "right after read. Other methods get a CSV file's cells as text"
+            )
         if isinstance(output, str):
             options["output"] = output
         elif output is not None:

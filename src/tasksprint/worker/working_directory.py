@@ -33,15 +33,16 @@ class JobDirectory:
     """A directory that is deleted with the job. It notices when calls create files in it."""
 
     def __init__(self, path: str) -> None:
-        self._path, self._changed_ns = path, 0
+        self._path, self._changed_ns, self._has_warned = path, 0, False
         self._known = self._names()
 
     def warn_of_new_files(self) -> None:
         with suppress(OSError):
             if (changed_ns := os.stat(self._path).st_mtime_ns) != self._changed_ns:
                 self._changed_ns = changed_ns if time.time_ns() - changed_ns > RESOLUTION_NS else 0
-                if self._names() - self._known:
-                    notices.warn(notices.FILES_ARE_DELETED)
+                if not self._has_warned and (new := self._names() - self._known):
+                    self._has_warned = True
+                    notices.warn(f"{notices.FILES_ARE_DELETED}{notices.NAMING}{min(new)!r}")
 
     def _names(self) -> set[str]:
         with suppress(OSError):

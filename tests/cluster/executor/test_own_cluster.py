@@ -59,7 +59,7 @@ def test_a_file_that_will_be_deleted_with_the_job_causes_a_warning(cluster, tmp_
         ex.submit(lambda: (Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__"))).result()
         assert "deleted when the job ends" not in caplog.text
         ex.submit(Path("result.csv").touch).result()
-        assert "deleted when the job ends" in caplog.text
+        assert "in outputs=[...]; the path is 'result.csv'" in caplog.text
     assert os.listdir() == ["helper_of_test.py"]
 
 

@@ -170,7 +170,7 @@ LEFT_OPEN = []
 @pytest.mark.parametrize(
     ("run", "expected"),
     [
-        (lambda ex: ex.submit(write, "stray.txt"), "in outputs=[...] (the path is 'stray.txt')"),
+        (lambda ex: ex.submit(write, "stray.txt"), "in outputs=[...]; the path is 'stray.txt'"),
         (lambda ex: ex.submit(lambda: LEFT_OPEN.append(open("out/a", "w"))), "still open"),
         (lambda ex: ex.submit(os.symlink, "/", "out/a"), "only files and directories"),
         (lambda ex: ex.actor(Writer).write(), "an actor, an initializer or an import has written it"),

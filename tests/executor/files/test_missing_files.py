@@ -1,6 +1,7 @@
 """The advice for a call that has missed a file, with the exceptions that real libraries raise."""
 
 import os
+import subprocess
 from importlib import import_module
 from pathlib import Path
 
@@ -70,10 +71,26 @@ def test_a_file_outside_the_working_directory_arrives_under_its_name(advice, tmp
     )
 
 
-@pytest.mark.parametrize("call", [lambda: os.stat("nowhere.csv"), lambda: int("data/a.csv"), lambda: checked("data")])
+@pytest.mark.parametrize(
+    "call", [lambda: os.stat("nowhere.csv"), lambda: int("data/a.csv"), lambda: checked("nothing")]
+)
 def test_other_errors_get_no_advice(advice, call):
     assert advice(call) == ""
 
 
 def test_a_file_that_was_sent_is_not_blamed(advice):
     assert advice(lambda: asserted("data/a.csv"), ["data"]) == ""
+
+
+@pytest.mark.parametrize("command", [["sort", "data/a.csv", "-o", "thumbs/a"], "sort data/a.csv > thumbs/a"])
+def test_the_words_of_a_failed_command_are_tried(advice, command):
+    def run():
+        subprocess.run(command, shell=isinstance(command, str), check=True, capture_output=True)
+
+    assert "files=['data']" in advice(run)
+    assert "outputs=['thumbs']" in advice(run, ["data"])
+
+
+@pytest.mark.integration
+def test_pandas_names_only_the_directory_of_a_new_file(advice):
+    assert "outputs=['thumbs']" in advice(lambda: pytest.importorskip("pandas").DataFrame().to_csv("thumbs/a.csv"))

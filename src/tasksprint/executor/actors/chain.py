@@ -631,7 +631,8 @@ class ActorChain(Resident):
         elif self._states.problem:
             self.warn("unsaved", f"cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
         elif schedule.mode == "auto" and not schedule.holds_answers:
-            self.warn("replays", REPLAYS.format("saving it after each call costs too much", SAVES_ADVICE))
+            advice = f"{SAVES_ADVICE}. Methods that change nothing need no save: mark them with @tasksprint.read_only"
+            self.warn("replays", REPLAYS.format("saving it after each call costs too much", advice))
         elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
             self.warn("replays", REPLAYS.format("no second client has received its state in time", SAVES_ADVICE))
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePath
+from subprocess import CalledProcessError
 
 from tasksprint.executor.outcomes import RemoteTraceback
 from tasksprint.worker.caller_code.user_code import UNPACKED
@@ -39,18 +40,16 @@ class MissingFiles:
         named = [path for path, is_certain in found if is_certain or not is_below(self._shown(path), self._files)]
         for path in named:
             if os.path.exists(path) and not self._here.is_relative_to(path):
-                return self._for_input(path)
+                return self._for_existing(path)
         for folder in (each.parent for each in named):
             name = self._shown(folder)
             is_new = name != "." and not os.path.isabs(name) and not is_below(name, [*self._files, *self._outputs])
             if is_new and os.path.isdir(folder):
-                wanted = [*self._outputs, PurePath(name).parts[0]]
-                return (
-                    f"only the script's machine has the directory {name!r}: if calls write there, pass outputs={wanted}"
-                )
+                return f"only the script's machine has the directory {name!r}. {self._if_written(name)}"
         return ""
 
-    def _for_input(self, path: Path) -> str:
+    def _for_existing(self, path: Path) -> str:
+        """An exception does not say whether the call reads or writes, and an earlier run may have left the file."""
         name = self._shown(path)
         problem = f"only the script's machine has {name!r}"
         if os.path.isabs(name):
@@ -61,8 +60,11 @@ class MissingFiles:
                 "ones inside a directory, and must open them by their relative paths"
             )
         wanted = [*self._files, PurePath(name).parts[0]]
-        unless = ". Calls do not get each other's outputs" if is_below(name, self._outputs) else ""
-        return f"{problem}: pass files={wanted} to the Executor or Pool, and open it by that relative path{unless}"
+        other = "Calls do not get each other's outputs" if is_below(name, self._outputs) else self._if_written(name)
+        return f"{problem}. If calls read it, pass files={wanted}, and use that relative path. {other}"
+
+    def _if_written(self, name: str) -> str:
+        return f"If calls write there, pass outputs={[*self._outputs, PurePath(name).parts[0]]}"
 
     def _shown(self, path: Path) -> str:
         return str(path.relative_to(self._here) if path.is_relative_to(self._here) else path)
@@ -83,7 +85,10 @@ def _paths(error: BaseException | None) -> Iterator[tuple[str, bool]]:
 
 def _in_message(error: BaseException) -> list[str]:
     text, is_certain = str(error)[:MESSAGE_CHARS], isinstance(error, FileNotFoundError)
+    if isinstance(error, CalledProcessError):  # The program's own message is only in the job's log.
+        words = error.cmd.split() if isinstance(error.cmd, str) else map(os.fsdecode, error.cmd)
+        return [each.strip("\"'").rpartition("=")[2] for each in words if not each.startswith("/")]
     if not (is_certain or isinstance(error, AssertionError) or _SAYS_MISSING.search(text)):
         return []
-    words = [text.removesuffix(" not found."), *("".join(each).rstrip(".:") for each in _WORDS.findall(text))]
-    return [each for each in words if each and (is_certain or "/" in each or "." in each)]
+    found = [(text.removesuffix(" not found."), ""), *(("".join(it), it[0] or it[1]) for it in _WORDS.findall(text))]
+    return [word.rstrip(".:") for word, quoted in found if is_certain or quoted or "/" in word or "." in word]

@@ -144,7 +144,7 @@ class CallFiles:
             found = os.stat(at) if os.path.exists(at) else os.lstat(at)
             if not is_below(path, self._plan.outputs):
                 if not (is_above(path, self._plan.outputs) or os.path.basename(path).startswith(UNSEEN)):
-                    self._warn_once(notices.FILES_ARE_DELETED, f"{notices.FILES_ARE_DELETED}{notices.NAMING}{path}")
+                    self._warn_once(notices.FILES_ARE_DELETED, f"{notices.FILES_ARE_DELETED}{notices.NAMING}{path!r}")
             elif stat.S_ISREG(found.st_mode):
                 yield Entry(path, archive.PROGRAM if found.st_mode & stat.S_IXUSR else archive.FILE, found.st_size)
             elif stat.S_ISDIR(found.st_mode) and not os.path.islink(at):
@@ -163,7 +163,7 @@ class CallFiles:
         return [path for path in changes if f"{folder}/{path}" in held and is_below(path, self._plan.outputs)]
 
     def _warn(self, path: str, reason: str) -> None:
-        self._warn_once(reason, f"{notices.OUTPUT_IS_LOST}: {reason}{notices.NAMING}{path}")
+        self._warn_once(reason, f"{notices.OUTPUT_IS_LOST}: {reason}{notices.NAMING}{path!r}")
 
     def _warn_once(self, kind: str, text: str) -> None:
         if kind not in self._warned:

@@ -30,7 +30,7 @@ MODULES_ARE_DELETED = (
     "to keep such a file, use a path on a shared file system instead of __file__, or return its content"
 )
 OUTPUT_IS_LOST = "an output does not reach the script as it should"
-NAMING = "\0"  # In a notice about files, it precedes the path of the first one.
+NAMING = "; the path is "  # In a notice about files, it precedes the path of the first one.
 UNSHARED_DIRECTORY = "some machines do not share the script's working directory"
 OTHER_VERSION = "calls may give other results than the script would, because a package differs"
 # All other notices come from the mirror. Scripts of earlier releases read them too, so a notice can only be a text.
@@ -151,10 +151,8 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
 
 def _shown(text: str) -> str:
     """Return a notice as the user reads it. Scripts of earlier releases recognize FILES_ARE_DELETED by its words."""
-    text, _, path = text.partition(NAMING)
-    if text == FILES_ARE_DELETED:
-        text = f"{text.partition(':')[0]}: to keep such a file, name it or its directory in outputs=[...]"
-    return f"{text} (the path is {path!r})" if path else text
+    problem = FILES_ARE_DELETED.partition(":")[0]
+    return text.replace(FILES_ARE_DELETED, f"{problem}: to keep such a file, name it or its directory in outputs=[...]")
 
 
 def _log(text: str) -> None:
