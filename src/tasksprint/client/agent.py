@@ -458,6 +458,9 @@ class Agent:
         if effect.node in self._nodes:
             self._nodes.pop(effect.node).close()
 
+    def node(self, number: int) -> NodeProcess | None:
+        return self._nodes.get(number)
+
     def discard_nodes(self, numbers: Iterable[int]) -> None:
         """Kill the nodes that were given a damaged file. Their tasks run again in new nodes."""
         for number in sorted(numbers):

@@ -45,10 +45,10 @@ class FetchServerOwner(Protocol):
     identity: Identity
     output_store: OutputStore
     logs: JobLogs
-    _nodes: dict[int, NodeProcess]
 
     def now_ms(self) -> int: ...
     def soon(self) -> None: ...
+    def node(self, number: int) -> NodeProcess | None: ...
     def job_folder(self, job_id: str) -> Path: ...
 
 
@@ -125,7 +125,7 @@ class FetchServer:
         core = self._owner.core
         if core.leaving or job_id not in core.numbers:
             return None
-        return self._owner._nodes.get(core.slots.admit_direct(core.numbers[job_id], request))
+        return self._owner.node(core.slots.admit_direct(core.numbers[job_id], request))
 
     def _is_allowed(self, link: Link, message: wire.ToSupplier) -> bool:
         """Return whether a submitter, viewer or client may send this message.
