@@ -30,7 +30,7 @@ GENERATED = "build/cython"
 EXTENSIONS = {  # name: what it includes (changes rebuild it)
     "batches": [],
     "genome": ["genome.h"],
-    "leaves": ["leaves.h"],
+    "leaves": ["leaves.h", "leaves_lanes.h"],
     "lines": [],
     "nonce": [
         "nonce_kernels.h",

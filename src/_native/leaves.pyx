@@ -12,17 +12,33 @@ cdef extern from "leaves.h" nogil:
     void leaves_pair(const uint8_t *data, size_t size, uint8_t *made)
 
 
-PAIRS = bool(leaves_can_pair())  # Without SHA instructions, the Python implementation does all the work.
+cdef extern from "leaves_lanes.h" nogil:
+    int leaves_has_lanes()
+    void leaves_lanes(const uint8_t *data, size_t size, uint8_t *made)
 
 
-def hashes(const uint8_t[::1] data not None, size_t size):
+PAIRS = bool(leaves_can_pair())
+# The numbers of chunks that this CPU can hash at once, fastest first. With 0, the Python implementation does the work.
+WIDTHS = (2,) * PAIRS + (8,) * bool(leaves_has_lanes()) + (0,)
+
+
+def hashes(data, size):
+    return hashes_by(WIDTHS[0], data, size)
+
+
+def hashes_by(size_t width, const uint8_t[::1] data not None, size_t size):
+    if width not in WIDTHS:
+        raise ValueError(f"this CPU cannot hash {width} chunks at once")
     if size == 0 or size % 64:
         raise ValueError(f"the chunk size must be a multiple of 64 bytes, not {size}")
-    cdef size_t pairs = data.shape[0] // (2 * size) if PAIRS else 0, pair
-    made = PyBytes_FromStringAndSize(NULL, 64 * pairs)
+    cdef size_t groups = data.shape[0] // size // width if width else 0, group
+    made = PyBytes_FromStringAndSize(NULL, 32 * width * groups)
     cdef uint8_t *out = <uint8_t *> PyBytes_AS_STRING(made)
     with nogil:
-        for pair in range(pairs):
-            leaves_pair(&data[2 * size * pair], size, out + 64 * pair)
-    rest = data[2 * size * pairs :]
+        for group in range(groups):
+            if width == 2:
+                leaves_pair(&data[width * size * group], size, out + 32 * width * group)
+            else:
+                leaves_lanes(&data[width * size * group], size, out + 32 * width * group)
+    rest = data[width * size * groups :]
     return made + leaves_plain.hashes(rest, size) if rest.shape[0] else made

@@ -1,6 +1,7 @@
 """Tests of chunked SHA-256 in both implementations, compared with hashlib."""
 
 from hashlib import sha256
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -21,6 +22,13 @@ def test_each_chunk_gets_its_sha256(implementation, data, blocks, start):
     size, view = 64 * blocks, memoryview(data)[start:]
     wanted = [sha256(view[at : at + size]).digest() for at in range(0, len(view), size)]
     assert implementation.hashes(view, size) == b"".join(wanted)
+
+
+@pytest.mark.parametrize("width", _leaves.WIDTHS)
+@given(st.integers(0, 20_000), st.integers(1, 16), st.integers(0, 63))
+def test_each_kernel_of_this_cpu_agrees_with_hashlib(width, length, blocks, start):
+    view = memoryview(Random(length).randbytes(length))[start:]
+    assert _leaves.hashes_by(width, view, 64 * blocks) == leaves_plain.hashes(view, 64 * blocks)
 
 
 @implementations

@@ -1,5 +1,7 @@
 from typing_extensions import Buffer
 
 PAIRS: bool
+WIDTHS: tuple[int, ...]
 
 def hashes(data: Buffer, size: int) -> bytes: ...
+def hashes_by(width: int, data: Buffer, size: int) -> bytes: ...

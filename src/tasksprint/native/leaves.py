@@ -1,9 +1,10 @@
-"""SHA-256 of fixed-size chunks, two at a time. This is the interface to the compiled module `_leaves`.
+"""SHA-256 of fixed-size chunks, several at a time. This is the interface to the compiled module `_leaves`.
 
 `hashes(data, size) -> bytes` returns the concatenated SHA-256 digests of each `size` bytes of `data`. `size` must be a
 multiple of 64, and the last chunk may be shorter. The GIL is released while hashing.
 
-`PAIRS` says whether this CPU can hash two chunks at once, which takes about half the time.
+`PAIRS` says whether this CPU can hash two chunks at once, which takes about half the time. A CPU without SHA
+instructions hashes eight at once if it has AVX2, in a third of the time.
 
 `leaves_plain` is the pure-Python fallback.
 """

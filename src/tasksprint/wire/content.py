@@ -1,6 +1,6 @@
 """Digests and checksums of the pieces of results. The same bytes have the same digest on every machine.
 
-Content is hashed in blocks of LEAF_BYTES, called *leaves*. Hashing two leaves at once halves the time (see
+Content is hashed in blocks of LEAF_BYTES, called *leaves*. Hashing several leaves at once is faster (see
 `native.leaves`), and the leaves of a file can be hashed in any order as they arrive. The digest of a piece that fits in
 one leaf is a prefix of its SHA-256. The digest of a longer piece is the BLAKE2b of its leaves' hashes. The two cases
 need different functions. Otherwise a short piece that contained such a list of hashes would have the same digest as the
