@@ -110,6 +110,7 @@ class Rules:
     # A client that returns as the same process does not count against its tasks, which wait for that before they fail.
     acquits_stalled_clients: bool = _since(9)
     paces_upload_parts: bool = _since(9)  # A job has only a few of the cached parts of its uploads assigned at a time.
+    follows_pending_inputs: bool = _since(9)  # An input that is still being computed attracts the tasks that need it.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -83,6 +83,32 @@ def test_a_dependent_task_goes_where_its_inputs_are() -> None:
     assert holder.numbers() == [3]
 
 
+@pytest.mark.parametrize(
+    ("rules", "size", "sharers", "follows"),
+    [(9, 100_000, 1, True), (9, 8_000_000, 20, True), (9, 8_000_000, 1, False), (8, 100_000, 1, False)],
+)
+def test_a_task_that_is_assigned_ahead_follows_its_pending_input_unless_another_is_large_and_its_own(
+    rules, size, sharers, follows
+):
+    stage = ViewHarness(rules=rules)
+    clients = stage.join("a"), stage.join("b")
+    job = stage.submit()
+    stage.start(job, task(1), task(2))
+    holder, producer = clients if 1 in clients[0].numbers() else reversed(clients)
+    holder.done(1, size=size)
+    stage.start(job, *[task(number, 1, 2) for number in range(3, 3 + sharers)])
+    assert counts(holder, producer) == ([0, 1 + sharers] if follows else [sharers, 1])
+
+
+@pytest.mark.parametrize(("rules", "wanted"), [(9, [5, 5]), (8, [1, 9])])
+def test_the_last_stage_of_a_shuffle_is_spread_over_the_clients_that_compute_its_inputs(rules, wanted):
+    stage = ViewHarness(rules=rules)
+    one, two = stage.join("a"), stage.join("b")
+    job = stage.submit()
+    stage.start(job, task(1), task(2), *[task(number, 1, 2) for number in range(3, 11)])
+    assert counts(one, two) == wanted
+
+
 def test_a_chain_is_assigned_ahead_and_stays_together() -> None:
     stage = ViewHarness()
     one, two = stage.join("a"), stage.join("b")

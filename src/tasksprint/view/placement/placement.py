@@ -34,6 +34,7 @@ from itertools import islice
 from tasksprint.limits import (
     CLIENTS_SHUNNED,
     MEMORY_MAX,
+    MIB,
     MOVE_BYTES,
     MOVED_BYTES_PER_US,
     SHUNNED_MAX_MS,
@@ -47,6 +48,7 @@ from tasksprint.view.placement.capacity import (
     has_capacity,
     is_in_pool,
     least_loaded,
+    load,
     pool_for,
     refresh,
     unpaused,
@@ -78,6 +80,7 @@ INPUTS_PER_STEP = 4  # Placing a task costs one extra unit of work (see PLACED_P
 # Scanning a client's attempts costs one unit of work (see PLACED_PER_ENTRY) for every this many attempts.
 ATTEMPTS_PER_STEP = 200
 INPUTS_SAMPLED = 128  # The approximate number of a task's inputs that are sampled to decide where to place it.
+PENDING_BYTES = MIB  # The assumed size of an input that is still being computed.
 # Tasks that are refused because of their timeout stay in their queue while there are this many urgent tasks.
 SET_ASIDE_MAX = 64
 # The parts of an upload wait while their job has this many uploads assigned. They would otherwise fill the client that
@@ -95,18 +98,36 @@ def nearest(state: ClusterState, job: JobState, task: Task, pool: ClientPool) ->
     """Return the client that holds or is computing the largest share of the task's inputs, or None.
 
     Only clients that meet the conditions in `pool` are considered.
+
+    For a task that is assigned ahead, the shares are estimates. An input without a size yet must still outweigh one
+    that many tasks share, such as an Executor's context, or its holder would get all those tasks and fetch all their
+    data. Of clients with about the same share, as at the end of a shuffle, the least loaded one is chosen.
     """
+    is_ahead = pool.kind == WAITING and state.rules.follows_pending_inputs
     weights: dict[str, tuple[int, int]] = {}
     for supplier in sample_inputs(job, task):
         names = result_locations.holders(state, job, supplier) or [attempt.client for attempt in supplier.attempts]
+        share = expected_share(supplier) if is_ahead else supplier.size
         for client_id in names:
             size, count = weights.get(client_id, (0, 0))
-            weights[client_id] = (size + supplier.size, count + 1)
-    for client_id in sorted(weights, key=lambda client_id: (weights[client_id], client_id), reverse=True):
+            weights[client_id] = (size + share, count + 1)
+    ranked = sorted(weights, key=lambda client_id: (weights[client_id], client_id), reverse=True)
+    if is_ahead and len(ranked) > 1:
+        ranked.sort(key=lambda one: (-(weights[one][0] // PENDING_BYTES), whole_load(state.clients[one])))
+    for client_id in ranked:
         client = state.clients[client_id]
         if is_in_pool(state, client, pool):
             return client
     return None
+
+
+def expected_share(supplier: Task) -> int:
+    """Return the bytes of an input that count for one of the tasks that need it. A client fetches it once for all."""
+    return PENDING_BYTES if supplier.attempts and not supplier.size else supplier.size // max(supplier.needed, 1)
+
+
+def whole_load(client: Client) -> int:
+    return load(client, READY) + load(client, WAITING)
 
 
 def runs_sooner(client: Client, other: Client) -> bool:
