@@ -364,8 +364,8 @@ async def _measure(
     cores = available_cores()
     taken: dict[str, list[float]] = defaultdict(list)
 
-    async def bare_loops() -> tuple[float, float]:
-        report.begin(f"all {cores} cores")
+    async def bare_loops(when: str = "") -> tuple[float, float]:
+        report.begin(f"all {cores} cores{when}")
         rate, share = await asyncio.to_thread(all_cores, chosen, seconds, cores)
         return report.rate(rate), share
 
@@ -387,7 +387,7 @@ async def _measure(
         report.begin("a cluster")
         cluster = await cluster_rate(work_dir / f"rate-{number}", cores, seconds)
         report.rate(cluster.rate)
-        after, share_after = await bare_loops()
+        after, share_after = await bare_loops(", after the cluster")
         taken["bare"].append((before + after) / 2)
         taken["bare share"].append((share + share_after) / 2)
         taken["cluster"].append(cluster.rate)

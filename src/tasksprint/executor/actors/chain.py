@@ -634,7 +634,8 @@ class ActorChain(Resident):
             advice = f"{SAVES_ADVICE}. Methods that change nothing need no save: mark them with @tasksprint.read_only"
             self.warn("replays", REPLAYS.format("saving it after each call costs too much", advice))
         elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
-            self.warn("replays", REPLAYS.format("no second client has received its state in time", SAVES_ADVICE))
+            why = "no second client has received its state in time, which is usual for quick calls and over 24 KiB"
+            self.warn("replays", REPLAYS.format(why, SAVES_ADVICE))
 
     def _saved(self, step: SentStep, end: End, times: dict[str, float] | None = None) -> None:
         """Record the outcome of a save, and release the held answers unless they wait for a second copy."""
