@@ -437,7 +437,10 @@ class Agent:
         if node is not None and node.is_waiting(*run):
             is_cancelled = node.cancel(*run)
             is_unstarted = node.is_waiting(*run)  # The node may have reached the run before the cancellation.
-        self.core.run_recalled((effect.job, *run), self.now_ms(), is_cancelled=is_cancelled, is_unstarted=is_unstarted)
+        if is_cancelled or effect.needs_answer:
+            self.core.run_recalled(
+                (effect.job, *run), self.now_ms(), is_cancelled=is_cancelled, is_unstarted=is_unstarted
+            )
         self.soon()
 
     def _do_cancel(self, effect: effects.CancelRun) -> None:

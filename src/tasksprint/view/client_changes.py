@@ -103,7 +103,7 @@ class GiveBack(Change, tag="give_back", frozen=True, gc=False):
 
     task: int
     attempt: int
-    # Whether a caller waits to cancel the task. The client then also looks in its nodes' queues, and always answers.
+    # Whether a caller waits to cancel the task. The client then looks in its nodes' queues at once, and answers.
     is_recall: bool = False
 
 

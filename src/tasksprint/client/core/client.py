@@ -34,6 +34,7 @@ from tasksprint.client.core.change_assembler import ChangeAssembler
 from tasksprint.client.core.checkpoints import Checkpoints
 from tasksprint.client.core.done_report import InvalidResult, build_done_report
 from tasksprint.client.core.effects import Effect
+from tasksprint.client.core.held_up import HeldUpAttempts
 from tasksprint.client.core.reconciliation import (
     Abort,
     ForgetSuppliers,
@@ -111,6 +112,7 @@ class ClientCore:
         self._side_effects = SideEffects(self.session, self._effects)
         self.slots = Slots(slots, self._effects, self._side_effects, self._start_failed)
         self.checkpoints = Checkpoints(self._effects, self.results, self._report, self.slots.add)
+        self._held_up = HeldUpAttempts(self._running_before)
         # The live attempts that were at a node when it exited. They may have started, even if they wait again now.
         self._interrupted: set[AttemptId] = set()
         self._requests = FetchRequests(
@@ -124,6 +126,8 @@ class ClientCore:
     def take(self) -> list[Effect]:
         """Return the effects (I/O operations) that the client daemon must perform now, in order."""
         self._stop_overdue()
+        for attempt in filter(None, map(self.live, self._held_up.take_due(self.now_ms))):
+            self._effects.append(effects.RecallRun(attempt.node, *attempt.id, needs_answer=False))
         # Gather inputs before scheduling, so that an attempt whose inputs are already on this client starts without
         # waiting for the next call of `take`.
         is_more = self.input_tracker.step()
@@ -164,7 +168,7 @@ class ClientCore:
 
     def next_wake(self) -> int:
         """Return the time at which `advance` must next be called."""
-        others = (self._requests, self._side_effects, self.input_tracker, self.checkpoints)
+        others = (self._requests, self._side_effects, self.input_tracker, self.checkpoints, self._held_up)
         return min([self.session.next_wake(), *(wake for each in others if (wake := each.next_wake()) is not None)])
 
     # --- Connection to the coordinators ---
@@ -420,6 +424,12 @@ class ClientCore:
             self._return(attempt, is_unstarted=True)
         elif is_recall:
             self._effects.append(effects.RecallRun(attempt.node, *attempt.id))
+        elif not attempt.assign.actor:
+            self._held_up.watch(attempt.id, self.now_ms)
+
+    def _running_before(self, attempt_id: AttemptId) -> AttemptId | None:
+        attempt = self.live(attempt_id)
+        return None if attempt is None else self.slots.running_before(attempt)
 
     def run_recalled(self, attempt_id: AttemptId, now_ms: int, *, is_cancelled: bool, is_unstarted: bool) -> None:
         """Answer a recall. `is_unstarted` says whether the node is certain to skip the run that was cancelled."""

@@ -157,6 +157,7 @@ class RecallRun(BaseEffect, frozen=True, gc=False):
     job: int
     task: int
     attempt: int
+    needs_answer: bool = True  # If false, the agent responds only if it has cancelled the run.
 
 
 class SetNodeDeadline(BaseEffect, frozen=True, gc=False):

@@ -142,6 +142,12 @@ class Slots:
         known = self._jobs[job]
         return len(known.ready) if known.sent_ahead else 0
 
+    def running_before(self, attempt: AttemptRecord) -> AttemptId | None:
+        """If the attempt is queued at a node, return the one that the node is running."""
+        node = self._nodes.get(attempt.node) if attempt.state is AttemptState.SENT else None
+        first = None if node is None else next(iter(node.sent), None)
+        return None if first == attempt.id else first
+
     def without_node(self) -> list[int]:
         """Return the jobs whose tasks are waiting for the job's first node to start, rather than for a free slot."""
         return [
