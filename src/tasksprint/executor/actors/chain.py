@@ -439,7 +439,8 @@ class ActorChain(Resident):
     def _on_direct_end(self, call: MethodCall, values: dict[str, bytes]) -> None:
         if values:
             times = json.loads(values["took_s"])
-            self._direct.note_save(times.pop(steps.SAVE_TIME, {}).get("cpu", 0.0))
+            if save_times := times.pop(steps.SAVE_TIME, None):
+                self._direct.note_save(save_times.get("cpu", 0.0))
             self.batcher.measure(times, len(values["value"]))
             self.queue.popleft()
             answers.give(self, SentStep(0, call.op, value=values["value"][1:-1].decode()), [call])

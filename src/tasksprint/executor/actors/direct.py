@@ -26,7 +26,7 @@ import msgspec
 
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import Resident, SentStep
-from tasksprint.executor.actors.saving import COSTLY_CPU_S
+from tasksprint.executor.actors.saving import COSTLY_CPU_S, SLOW_SAVES
 from tasksprint.submitter.caller_job import End
 from tasksprint.transfer.fetch import FetchRequest
 from tasksprint.view.vocabulary import Restart
@@ -54,6 +54,7 @@ class DirectCalls:
         self._logged = 0, "", ""  # The task, the token and the state of the latest step from `take_state`.
         self._host = "", ""  # The id and the address of the actor's client.
         self._run, self._needed_run, self._serial = 0, RUN_MIN, 0
+        self._costly_saves = 0  # How many in a row.
         self._timer: asyncio.TimerHandle | None = None
 
     def on_step(self, step: SentStep, end: End) -> None:
@@ -124,8 +125,12 @@ class DirectCalls:
         self._on_end(call, reply.values)
 
     def note_save(self, cpu_s: float) -> None:
-        """Leave costly saves to the steps, for which `saving` decides whether they are worth it."""
-        if cpu_s > COSTLY_CPU_S:
+        """Leave costly saves to the steps, for which `saving` decides whether they are worth it.
+
+        One alone does not count, because a node checks a copy of the state now and then.
+        """
+        self._costly_saves = self._costly_saves + 1 if cpu_s > COSTLY_CPU_S else 0
+        if self._costly_saves >= SLOW_SAVES:
             self._back_off()
 
     def _give_up(self, call: MethodCall) -> None:
