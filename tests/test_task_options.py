@@ -99,7 +99,7 @@ def test_the_javascript_sdk_passes_every_option_on(left_out):
 @each_combination
 def test_the_executor_passes_every_option_on(left_out):
     options = call_options.updated(call_options.DEFAULTS, GIVEN | left_out)
-    part = SimpleNamespace(blob="")
+    part = SimpleNamespace(blob="", has_outputs=False)
     request = SimpleNamespace(
         options=options, inputs={}, function=part, arguments=part, context=part, table=part, stays=False,
         identity="v1", identity_0_2="", crash_retries=0, moved=None, short_s=0, journal="", limit_s=0, has_pieces=False,

@@ -35,7 +35,7 @@ def test_flags_become_keywords(message, expected):
 def test_every_flag_in_a_message_becomes_a_keyword_that_exists():
     package = Path(tasksprint.__file__).parent
     text = "".join(path.read_text() for each in ("data", "apps/mapreduce") for path in (package / each).rglob("*.py"))
-    flags = set(re.findall(r"(?<= )--[a-z][\w-]+", text)) - {"--long", "--output"}  # These never reach Python.
+    flags = set(re.findall(r"(?<= )--[a-z][\w-]+", text)) - {"--job", "--long", "--output"}  # These never reach Python.
     keywords = {*inspect.signature(command.arguments).parameters, *command.READ_OPTIONS, "settings"}
     assert {in_python(flag).partition("=")[0] for flag in flags} <= keywords
 
