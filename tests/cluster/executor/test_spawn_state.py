@@ -128,6 +128,7 @@ def test_a_cached_result_is_used_until_the_code_of_the_script_changes(tmp_path, 
     assert found == ["2 first", "2 first", "3 editing", "4 edited"]
 
 
+@pytest.mark.warns  # The script reads the exceptions, but does not raise them.
 def test_errors_say_what_a_worker_lacks(tmp_path, cluster):
     text = """
         import sys, tasksprint

@@ -1,6 +1,7 @@
 """What happens to calls, maps, checkpoints and streams when they take long, or a node, client or leader dies."""
 
 import logging.handlers
+import os
 import random
 import time
 from itertools import islice
@@ -56,12 +57,18 @@ def test_clients_that_stall_again_and_again_fail_no_call(simulate):
 
 def test_a_call_that_kills_its_machines_fails_and_spares_the_others(simulate):
     def script(ex):
+        def deadly(path):
+            time.sleep(0.5)  # A death counts against a call only once the log knows that the call's inputs exist.
+            with open(path, "ab", buffering=0) as tries:
+                event(f"try {tries.write(b'.') and tries.tell()}")
+            time.sleep(99)
+
         began_s = time.monotonic()
-        error = str(ex.submit(lambda: event(machine()) or time.sleep(99)).exception())
+        error = str(ex.submit(deadly, os.path.abspath("tries")).exception())
         assert "client_died: 3 clients died" in error and "--client-timeout" in error
         assert time.monotonic() - began_s < 45 and ex.submit(abs, -1).result() == 1
 
-    assert len(simulate(script, {f"client-{n}": crash(f"client-{n}") for n in (1, 2, 3)}, clients=4)) == 3
+    assert len(simulate(script, {f"try {n}": crash(f"try {n}") for n in (1, 2, 3)}, clients=4)) == 3
 
 
 def test_a_test_fails_if_its_script_does_or_its_fault_never_happens(simulate):
