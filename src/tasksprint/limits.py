@@ -20,7 +20,7 @@ WIRE_VERSION: Final = 3
 # The first protocol version with the `Pace` message, which tells clients to send heartbeats less often.
 WIRE_PACE: Final = 2
 WIRE_RELAY: Final = 3  # The first protocol version in which coordinators relay connections.
-WIRE_OLDEST: Final = 1  # The oldest protocol version that is still accepted, which is that of the last release.
+WIRE_OLDEST: Final = 1  # The oldest protocol version that is still accepted.
 NODE_PROTOCOL_VERSION: Final = 1  # The version of the JSON-lines protocol between a client and a node.
 SCHEDULER_PROTOCOL_VERSION: Final = 1  # The version of the JSON-lines protocol between a coordinator and a scheduler.
 JOURNAL_VERSION: Final = 1

@@ -9,12 +9,13 @@ import logging
 import os
 import sys
 import zipfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+from tasksprint.executor.files.entries import Entries, member_for, size_of, walk
 from tasksprint.limits import MIB
 from tasksprint.worker.caller_code.user_code import Archive
 
@@ -24,8 +25,6 @@ STANDALONE_PACKAGE_BYTES = 4 * MIB  # The size limit for a package that is embed
 WHEEL_BYTES = 256 * MIB  # The limit on the size of a wheel or source archive that is sent.
 _logger = logging.getLogger("tasksprint")
 
-# Maps each name in an archive to the file's (path, size). The names of directories end in a slash.
-Entries = dict[str, tuple[str, int]]
 # It returns the chunks of some data, or the numbers of their uploads.
 Store = Callable[[bytes], tuple[bytes | int, ...]]
 
@@ -78,36 +77,6 @@ def _editable_project(metadata: Path) -> Path | None:
         if origin["dir_info"]["editable"]:
             return Path(unquote(urlsplit(origin["url"]).path)).resolve()
     return None
-
-
-def walk(path: str, inside: str, above: frozenset[str] = frozenset()) -> Iterator[tuple[str, tuple[str, int]]]:
-    """Yield the archive entries for `path`, whose name in the archive is `inside`.
-
-    A directory is walked recursively, skipping hidden files, bytecode caches and virtual environments.
-    """
-    if os.path.isfile(path):
-        yield inside, (path, os.path.getsize(path))
-    elif os.path.isdir(path) and (real := os.path.realpath(path)) not in above:  # Symbolic links may form a cycle.
-        names = []
-        with suppress(OSError):
-            names = sorted(os.listdir(path))
-        if "pyvenv.cfg" in names:
-            return
-        if inside != os.curdir:
-            yield f"{inside}/", (path, 0)
-        for name in names:
-            if not name.startswith(".") and name != "__pycache__":
-                yield from walk(os.path.join(path, name), os.path.normpath(f"{inside}/{name}"), above | {real})
-
-
-def size_of(entries: Entries) -> int:
-    return sum(size for _, size in entries.values())
-
-
-def member_for(inside: str, path: str) -> zipfile.ZipInfo:
-    member = zipfile.ZipInfo(inside)
-    member.external_attr = (0o755 if os.access(path, os.X_OK) else 0o644) << 16
-    return member
 
 
 def _zipped(entries: Entries) -> bytes:

@@ -19,10 +19,11 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from tasksprint import limits
-from tasksprint.executor.caller_code import archives, main_module, sent_files, spawn
+from tasksprint.executor.caller_code import archives, main_module, spawn
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.executor.caller_code.sender import GlobalsTable, StateSender
 from tasksprint.executor.caller_code.user_modules import UserModules
+from tasksprint.executor.files import sent_files
 from tasksprint.executor.files.outputs import OutputPlans, checked_outputs
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain

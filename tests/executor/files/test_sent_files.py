@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tasksprint.executor.caller_code import archives, sent_files
+from tasksprint.executor.caller_code import archives
+from tasksprint.executor.files import sent_files
 from tasksprint.executor.runtime.large_uploads import cut
 from tasksprint.limits import MIB
 from tasksprint.storage.result_store import digest_file

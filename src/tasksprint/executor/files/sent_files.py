@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, cast
 
 from tasksprint.basics.progress_line import ProgressLine
-from tasksprint.executor.caller_code.archives import Entries, member_for, size_of, walk
+from tasksprint.executor.files.entries import Entries, member_for, size_of, walk
 from tasksprint.limits import MIB, part_bytes
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.pickling import blobs
