@@ -9,6 +9,7 @@ from tests.documents.user import run
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.warns,
     pytest.mark.skipif(not find_spec("torch"), reason="needs torch"),
 ]
 SCRIPT = Path(__file__).resolve().parents[2] / "examples" / "parameter_server" / "train.py"
