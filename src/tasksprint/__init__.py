@@ -56,7 +56,7 @@ __all__ = [
     "JobNotFound", "JobSummary", "LogOutput", "MapReduceFailed", "MemberInfo", "MirrorWarning", "Node", "Pool",
     "Scheduler", "Stream", "Task", "TaskFailed", "checkpoint", "count_words", "read_only", "report", "restored", "task",
 ]  # fmt: skip
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "Actor": "executor.actors.handles",
