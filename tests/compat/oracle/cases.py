@@ -11,7 +11,7 @@ from tests.documents.blocks import blocks
 CORPUS = Path(__file__).parent / "corpus"
 # The pages whose code runs on one machine and needs no download. A test checks that none is forgotten.
 PAGES = [
-    "README.md", "docs/actors.md", "docs/cluster-api.md", "docs/executor.md", "docs/formats.md", "docs/map.md",
+    "README.md", "docs/actors.md", "docs/cluster-api.md", "docs/formats.md", "docs/globals.md", "docs/map.md",
     "docs/mapreduce.md", "docs/python.md", "docs/sdk.md", "docs/start/cluster.md", "docs/start/mapreduce.md",
     "docs/start/scheduler.md", "docs/start/script.md", "docs/tables.md", "examples/index/README.md",
     "examples/montecarlo/README.md",
