@@ -8,7 +8,6 @@
 
 The public interface consists of the names in `__all__`, and of these names in other modules:
 
-- `tasksprint.apps.mapreduce.general`: `Job`, `MapReduce`
 - `tasksprint.dask`: `get`, `scheduler`
 - `tasksprint.executor.collection`: `Collection`
 - `tasksprint.executor.mapreduce`: `InputWarning`
@@ -18,8 +17,8 @@ The public interface consists of the names in `__all__`, and of these names in o
 - `tasksprint.programs.check`: `check_scheduler`, `passed`
 - `tasksprint.storage`: `StorageError`
 
-Everything else is internal, and may change in any release. Code that exists only for earlier releases is marked with
-the word "legacy", in the name of its module or in a comment. `stored_names` keeps their pickles readable.
+Everything else is internal, and may change in any release. Code that exists only for the stored data of earlier
+releases is in the package `legacy`, or has that word in a comment. `stored_names` keeps their pickles readable.
 
 Each name is imported when it is first used, so that importing any part of TaskSprint stays fast.
 """

@@ -50,10 +50,10 @@ TABLE = [
     ("apps.calls.exceptions", "tasksprint.worker.pickling.exceptions", "Unpicklable create restore restore_reduced"),
     ("apps.calls.given", "tasksprint.worker.pickling.given", "InputFailed mapped memmap_view read_only result shared"),
     ("worker.pickling.given", "tasksprint.worker.pickling.given", "raw"),
-    ("apps.calls.given", "tasksprint.worker.pickling.legacy", "cached module_globals rebuilt"),
+    ("apps.calls.given", "tasksprint.legacy.worker.pickles_0_2", "cached module_globals rebuilt"),
     ("apps.calls.inner", "tasksprint.worker.inner", "Inner MoveToCluster Elsewhere=MoveToCluster _itself"),
     ("apps.calls.joblib_batch", "tasksprint.worker.integrations.joblib_batch", "InPlaceBackend run"),
-    ("apps.calls.modules", "tasksprint.worker.pickling.legacy_modules", "Source travelled=sent_modules"),
+    ("apps.calls.modules", "tasksprint.legacy.worker.modules", "Source travelled=sent_modules"),
     ("apps.calls.node", "tasksprint.worker.node", "Calls"),
     ("apps.calls.node", "tasksprint.sdk.machine_faults", "Unfit"),
     ("apps.calls.pool_functions", "tasksprint.worker.integrations.pool_functions", "Chunk Plain StarChunk"),
@@ -64,6 +64,7 @@ TABLE = [
     ("apps.calls.user_code", "tasksprint.worker.caller_code.user_code", "Archive Module install"),
     ("apps.calls.worker", "tasksprint.worker.process", "InitializerFailed MissingModule"),
     ("apps.calls.node", "tasksprint.worker.process", "MissingModule"),
+    ("apps.mapreduce.general", "tasksprint.legacy.mapreduce_classes", "Job MapReduce"),
     ("worker.caller_code.counterparts", "tasksprint.mirror.modules.counterparts", "Unavailable"),
     ("worker.caller_code.imported_modules", "tasksprint.mirror.imports.imported_modules", "Imports install"),
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.context", "understood"),
@@ -160,6 +161,7 @@ class _Hook:
 
     @staticmethod
     def exec_module(module: ModuleType) -> None:
+        vars(module)["__all__"] = list(_by_stored.get(module.__name__, {}))  # A stored program may import `*`.
         _offer_stored_names(module)
 
 

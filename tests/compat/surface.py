@@ -18,7 +18,6 @@ import click
 import tasksprint
 
 MODULES = {  # Public names in addition to `tasksprint.__all__`.
-    "tasksprint.apps.mapreduce.general": ["Job", "MapReduce"],
     "tasksprint.dask": ["get", "scheduler"],
     "tasksprint.executor.collection": ["Collection"],
     "tasksprint.executor.mapreduce": ["InputWarning"],

@@ -9,10 +9,9 @@ import pytest
 from tests.compat.releases import Installation, checkout
 
 PROGRAM = """
-from tasksprint.apps.mapreduce import general
-from tasksprint.apps.mapreduce.general import Job, MapReduce
+from tasksprint.apps.mapreduce.general import *
 
-general.VALUES_HELD = 50
+MapReduce.map_files.__globals__["VALUES_HELD"] = 50
 KEYS = [None, True, 1, 1.0, -5, 300, 2**63, "", "é", "b" * 40, b"\\xff", [], [1, "a"], (1, "a"), {"b": 1, "a": 2}]
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caching import cache_key, legacy_cache_key
+from tasksprint.executor.caching import cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.sender import Checked, GlobalsTable
 from tasksprint.executor.futures import CallRequest
@@ -31,6 +31,7 @@ from tasksprint.executor.pickling.pickles import (
     which_argument,
 )
 from tasksprint.executor.pickling.spool import Spool
+from tasksprint.legacy import cache_key_0_2
 from tasksprint.worker.caller_code.main import name_in
 from tasksprint.worker.pickling import by_value, bytecode
 
@@ -88,7 +89,7 @@ class Requests:
             self.state.look_for_changes()
             table, modules, context = self.state.for_call([made], checked, self.contexts.current)
         key = cache_key.of_function(function, made, self.state.for_key(made, checked)) if options["cache"] else ""
-        key_0_2 = key and legacy_cache_key.of_function(function, key)
+        key_0_2 = key and cache_key_0_2.of_function(function, key)
         return Function(name, travelling(made, self._owner), table, checked, modules, key, key_0_2, context, modules)
 
     def _pickled(self, function: Callable[..., Any], name: str, *, is_cached: bool) -> Pickled:
@@ -156,7 +157,7 @@ class Requests:
         if not (key and function.identity_0_2) or self.state.identity:
             return key, ""
         # Legacy: with a worker setup or a quorum, this is no key of release 0.2, whose entries do not record them.
-        of_arguments = legacy_cache_key.of_arguments(values, arrays, arguments, of_arguments) or of_arguments
+        of_arguments = cache_key_0_2.of_arguments(values, arrays, arguments, of_arguments) or of_arguments
         return key, cache_key.of_call(function.identity_0_2, version, of_arguments, self._preparation_key, quorum)
 
 

@@ -27,8 +27,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from tasksprint.legacy import result_index
 from tasksprint.limits import LEAF_BYTES, MIB
-from tasksprint.storage import legacy_index, result_log
+from tasksprint.storage import result_log
 from tasksprint.storage.disk import NearlyFull
 from tasksprint.storage.errors import StorageError
 from tasksprint.storage.remover import Remover
@@ -191,7 +192,7 @@ class ResultStore:
         self.held: dict[str, dict[int, StoredResult]] = {}
         # If the conversion of an old index fails, for example on a full disk, the next start tries again.
         with contextlib.suppress(OSError):
-            legacy_index.convert(folder)
+            result_index.convert(folder)
         writer = result_log.Writer(folder)
         for path in folder.glob("*" + result_log.SUFFIX):
             self._recover_log(writer, path)
@@ -457,7 +458,7 @@ def _recover_result(logged: result_log.Large, root: Path, job_id: str, *, same_b
             pieces[each.key] = piece
         else:
             return None
-    if result_digest(pieces) != logged.digest and legacy_index.old_result_digest(pieces) != logged.digest:
+    if result_digest(pieces) != logged.digest and result_index.old_result_digest(pieces) != logged.digest:
         return None
     return Result(logged.digest, pieces, sum(piece.size for piece in pieces.values()))
 
@@ -475,7 +476,7 @@ def _recover_file(logged: result_log.LoggedPiece, root: Path, job_id: str, *, sa
         if not stat.S_ISREG(status.st_mode) or status.st_size != logged.size:
             return None
         checksum = logged.checksum
-        if not checksum and legacy_index.has_old_digest(path, logged.digest):
+        if not checksum and result_index.has_old_digest(path, logged.digest):
             checksum = digest_file(path).checksum
     except (OSError, ValueError):
         return None

@@ -13,8 +13,9 @@ from tasksprint.basics.defects import describe_defect
 from tasksprint.basics.members import Members
 from tasksprint.basics.names import CANCELLED_ON_REQUEST
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
+from tasksprint.legacy.view import earlier_rules, release_0_1
 from tasksprint.limits import FINISHING_MS
-from tasksprint.view import deferred_work, invariants, legacy, legacy_0_1, status
+from tasksprint.view import deferred_work, invariants, status
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.actors import steps
 from tasksprint.view.client_changes import AnyChange
@@ -132,12 +133,12 @@ class Machine:
         self.seal()
         state = self.world
         assert index == state.index + 1, f"entry {index} cannot follow {state.index}"
-        if self._is_release_0_1 and legacy_0_1.begins_later_release(data):
-            state = self.world = legacy_0_1.upgrade(state)
+        if self._is_release_0_1 and release_0_1.begins_later_release(data):
+            state = self.world = release_0_1.upgrade(state)
             self._is_release_0_1 = False
-        elif self._is_release_0_1 or (state.ballot == (0, 0) and legacy_0_1.begins_release(data)):
+        elif self._is_release_0_1 or (state.ballot == (0, 0) and release_0_1.begins_release(data)):
             self._is_release_0_1 = True
-            legacy_0_1.apply(state, index, data)
+            release_0_1.apply(state, index, data)
             self._unsealed = data
             self._log_bytes += len(data)
             return
@@ -174,7 +175,7 @@ class Machine:
             if state.jobs_to_fail and state.rules.defers_work:
                 jobs.fail_marked(state)
             state.current_job = NO_JOB
-            placement.place(state, placement.fill if state.rules.shares_fairly else legacy.fill_each_queue)
+            placement.place(state, placement.fill if state.rules.shares_fairly else earlier_rules.fill_each_queue)
             if state.actors_due:
                 steps.place(state)
             if state.moved_results:
@@ -436,8 +437,8 @@ class Machine:
             UnknownRules: If it was made under rules that this release does not support.
         """
         machine = cls(rulebook)
-        machine._is_release_0_1 = legacy_0_1.is_snapshot(pieces)
-        read = legacy_0_1.read_snapshot if machine._is_release_0_1 else snapshot.read
+        machine._is_release_0_1 = release_0_1.is_snapshot(pieces)
+        read = release_0_1.read_snapshot if machine._is_release_0_1 else snapshot.read
         machine.world = read(pieces, rulebook)
         machine._ended_count = machine.world.ended_count
         return machine
@@ -500,7 +501,7 @@ def begin_rules(state: ClusterState, operation: NewRules) -> None:
         state.refuse("old rules")
         return
     before, state.rules = state.rules, state.rulebook.at(operation.version)
-    legacy.convert(state, before)
+    earlier_rules.convert(state, before)
     state.note("rules", operation.version)
 
 

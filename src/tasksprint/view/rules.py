@@ -5,7 +5,7 @@ So the replicated state records which version of the rules is in force (`Cluster
 version.
 
 1. A release supports its own version and those of all earlier releases. `RULES` lists, for each rule, the versions in
-   which it changed and its value from then on. `legacy` holds the algorithms that were replaced.
+   which it changed and its value from then on. `legacy.view` holds the algorithms that were replaced.
 2. Coordinators exchange the newest version that they support in the first message on each connection.
 3. When every member supports a newer version, the leader logs `NewRules`. All coordinators apply the log under the old
    version up to that entry and under the new one after it, also after a restart.

@@ -22,10 +22,11 @@ from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.main import ResultPickler, dumps_error
 from tasksprint.worker.map import range_journal, ranges
 from tasksprint.worker.outputs import plan
-from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy, notices, result_files
+from tasksprint.worker.pickling import blobs, by_value, file_memory, given, notices, result_files
 from tasksprint.worker.process import InitializerFailed, Worker
 
 if TYPE_CHECKING:
+    from tasksprint.legacy.worker.calls_0_2 import StoredCalls
     from tasksprint.worker.actors.actors import ActorNode
     from tasksprint.worker.actors.streams import StreamNode
 
@@ -116,7 +117,7 @@ class Calls(Node):
             inputs: The task's prerequisites: results of other calls, and large pickles.
             function: The pickled function.
             arguments: The pickled positional and keyword arguments.
-            context: A pickled `Context`. Release 0.2 sends `modules`, `preparation` and `authkey` instead.
+            context: A pickled `Context`. A call of release 0.2 has `modules`, `preparation` and `authkey` instead.
                 Beside a context, `preparation` only labels the task for display.
             script: The pickled table of the script's globals.
             python: The caller's Python version, which must match this node's.
@@ -165,7 +166,7 @@ class Calls(Node):
             if context:
                 worker.prepare(context, script)
             else:
-                worker.prepare_legacy(modules, preparation or {}, authkey)
+                self._legacy.prepare(modules, preparation or {}, authkey)
             if seeding.users_seeds.modules:  # The initializer has just seeded them.
                 seeding.users_seeds.mix_into_tasks()
                 self._sprint._seed(self._sprint.seed)
@@ -264,6 +265,12 @@ class Calls(Node):
 
         return StreamNode(self._services())
 
+    @cached_property
+    def _legacy(self) -> StoredCalls:
+        from tasksprint.legacy.worker.calls_0_2 import StoredCalls
+
+        return StoredCalls(self._worker)
+
     def _services(self) -> steps.NodeServices:
         def pickled_error(error: BaseException, durable: bool) -> bytes:
             return self._pickled_error(_explained(error), durable)
@@ -281,9 +288,7 @@ class Calls(Node):
 
     def _load(self, function: Blob, arguments: Blob) -> tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]:
         """Unpickle the function and its arguments. Each call gets a fresh copy of a bound method or closure."""
-        called = self._worker.load(function)
-        if self._is_legacy:
-            legacy.complete_globals()
+        called = self._legacy.load_function(function) if self._is_legacy else self._worker.load(function)
         positional, named = self._worker.load(arguments)
         return called if self._invoke is None else partial(self._invoke, called), positional, named
 
@@ -296,7 +301,7 @@ class Calls(Node):
             return blobs.dumps_simple(blobs.out_of_band(value))
         try:
             pickler = partial(ResultPickler, outlives_caller=durable)
-            return legacy.dumps(value) if self._is_legacy else by_value.dumps(value, pickler)
+            return self._legacy.dumps(value) if self._is_legacy else by_value.dumps(value, pickler)
         except Exception as error:
             name = getattr(called, "__qualname__", None) or type(called).__name__
             raise by_value.pickling_error(f"the result of {name}, of type {notices.type_name(value)},", error) from None
@@ -330,7 +335,7 @@ class Calls(Node):
         if isinstance(error, given.InputFailed):
             raised = error.error
         elif self._is_legacy:
-            raised = (legacy.dumps_error(error), *describe_error(error))
+            raised = (self._legacy.dumps_error(error), *describe_error(error))
         else:
             self._worker.versions.report()
             notices.attach_to_error(error)

@@ -29,7 +29,7 @@ from tasksprint.worker.local_caller import LocalCaller
 from tasksprint.worker.outputs.plan import Plan, WithOutputs
 from tasksprint.worker.packages import plan
 from tasksprint.worker.packages.differences import Differences
-from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
+from tasksprint.worker.pickling import blobs, exceptions, given, notices
 from tasksprint.worker.unshared_files import UnsharedFiles
 from tasksprint.worker.working_directory import JobDirectory
 
@@ -71,9 +71,7 @@ class Worker:
         self.local = LocalCaller.inherited()
         for name in _NOT_INHERITED:
             os.environ.pop(name, None)
-        # The id of the Executor whose calls this process runs. Legacy: it is None before the first call, and "" if the
-        # caller uses release 0.2.
-        self._caller: str | None = None
+        self._caller: str | None = None  # The id of the Executor whose calls this process runs, from the first call on.
         self._code = UserCode(self._folder)
         self._loggers = ScriptLoggers()
         self._state: StateReceiver = SpawnReceiver()  # It does nothing, and the first context replaces it.
@@ -117,8 +115,7 @@ class Worker:
             new, outputs = loaded if isinstance(loaded, WithOutputs) else (loaded, None)
             self._apply(new, outputs, table)
             self._context = blob
-        if self._failure is not None:
-            raise self._failure.with_traceback(self._import_traceback)
+        self.raise_failure()
         self._load_table(table)
         # Reseed, so that a call's random numbers do not depend on whether setup code ran before it.
         self._reseed()
@@ -137,28 +134,20 @@ class Worker:
         """Run the current task again in a new process."""
         self._restart(self._environment)
 
-    def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
-        """Legacy: prepare the process for a call in the format of release 0.2. This may restart the process."""
-        from tasksprint.worker.pickling.legacy_modules import sent_modules
+    def reserve(self, caller: str) -> bool:
+        """Reserve the process for a caller that sends no context, and return whether this is its first call.
 
-        if self._caller:
+        The process restarts if it has run another caller's calls.
+        """
+        if self._caller not in (None, caller):
             self._restart({})
-        is_first, self._caller = self._caller is None, ""
-        if is_first:
-            self._enter(os.environ.get(given.FOLDER, ""))
-            sys.path += filter(None, os.environ.get(given.PATH, "").split(os.pathsep))
-        _set_authkey(bytes.fromhex(authkey))
-        if modules and modules != self._table:
-            sent_modules.add(given.shared(modules))
-            self._table = modules
-        if preparation and repr(preparation) != self._context:
-            self._context = repr(preparation)
-            os.environ.update(preparation.get("environment", {}))
-            self._install(plan.Plan(lines=preparation.get("requirements", ())))
-            if preparation.get("initializer"):
-                self._initialize(lambda: legacy.initialize(*self.load(preparation["initializer"])))
+        is_first, self._caller = self._caller is None, caller
+        return is_first
+
+    def raise_failure(self) -> None:
+        """Raise the exception of the requirements, the script's import or the initializer, if there was one."""
         if self._failure is not None:
-            raise self._failure.with_traceback(None)
+            raise self._failure.with_traceback(self._import_traceback)
 
     def load(self, blob: Blob, *, is_plain: bool = False) -> Any:
         """Return the value of a pickle that the caller has sent. A plain one refers to none of the script's modules."""
@@ -269,9 +258,9 @@ class Worker:
             tree, folders = self._code.unpack(new.archives, _archive_part)
             self._unshared.update(self._code, setup.main.get("__file__", ""))
         self._code.pin(new.modules)
-        _set_authkey(new.authkey)
+        set_authkey(new.authkey)
         if is_first:
-            self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
+            enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
             packages = plan.among(setup.process_settings, setup.requirements)
             self._set_up(setup, packages)
             is_own = self.local is None and (folder := os.getcwd()) in (self._folder, tree)
@@ -291,7 +280,7 @@ class Worker:
             self._start_script()
         if is_first and setup.initializer is not None and self._failure is None:
             with self._state.initializing():
-                self._initialize(partial(self._call_initializer, *setup.initializer, table))
+                self.initialize(partial(self._call_initializer, *setup.initializer, table))
 
     def _collect(self, outputs: Plan, inputs: str | None) -> None:
         from tasksprint.worker.outputs.call_files import CallFiles
@@ -313,10 +302,6 @@ class Worker:
         if self.local is not None:
             self.local.flush()
 
-    def _enter(self, folder: str) -> None:
-        with suppress(OSError):  # The directory may have been deleted before a named Executor was resumed.
-            os.chdir(folder)
-
     def _set_up(self, setup: Setup, packages: plan.Plan) -> None:
         self._caller, self._environment = setup.caller, setup.environment
         notices.caller = setup.caller
@@ -327,7 +312,7 @@ class Worker:
         install_main(self._state.main, setup.main)
         sys.argv[:] = setup.argv
         lifecycle.become_child(self._work.number, is_local=self.local is not None)
-        self._install(packages)
+        self.install(packages)
         settings.apply(setup.process_settings)
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
@@ -336,7 +321,8 @@ class Worker:
         self._loggers.apply(setup.loggers, setup.custom_loggers, setup.logging_disabled, make_handler)
         self._start = os.getcwd(), dict(os.environ)
 
-    def _install(self, packages: plan.Plan) -> None:
+    def install(self, packages: plan.Plan) -> None:
+        """Install the requirements. If that fails, so do all later calls."""
         if packages.installs:
             from tasksprint.worker.caller_code.requirements import NotInstalled, provide, user_folder
 
@@ -358,7 +344,8 @@ class Worker:
         initializer, arguments = self.load(blob)
         self._state.initialize(initializer, arguments)
 
-    def _initialize(self, call: Callable[[], None]) -> None:
+    def initialize(self, call: Callable[[], None]) -> None:
+        """Run the initializer through `call`. If that fails, so do all later calls."""
         try:
             call()
         except BaseException as error:
@@ -375,7 +362,12 @@ def _changed(environment: Mapping[str, str], changes: Mapping[str, str | None]) 
     return {name: value for name, value in {**environment, **changes}.items() if value is not None}
 
 
-def _set_authkey(authkey: bytes) -> None:
+def enter(folder: str) -> None:
+    with suppress(OSError):  # The directory may have been deleted before a named Executor was resumed.
+        os.chdir(folder)
+
+
+def set_authkey(authkey: bytes) -> None:
     if authkey:
         from multiprocessing import current_process
 

@@ -4,7 +4,7 @@ The key is a hash of the function's name, the version string given as `cache=`, 
 processes (such as an initializer) and the quorum.
 
 Our own classes and functions appear in it under their stored names (`tasksprint.stored_names`), so it does not depend
-on where their code lives. `legacy_cache_key` computes the key that the same call had in release 0.2.
+on where their code lives. `legacy.cache_key_0_2` computes the key that the same call had in release 0.2.
 """
 
 from __future__ import annotations

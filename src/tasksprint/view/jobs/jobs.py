@@ -8,6 +8,7 @@ from itertools import islice
 from operator import attrgetter
 
 from tasksprint.basics.names import is_id
+from tasksprint.legacy.view import earlier_rules
 from tasksprint.limits import (
     ENDED_STATE_BYTES,
     ERROR_BYTES,
@@ -21,7 +22,6 @@ from tasksprint.limits import (
     PROGRAM_CHUNK_BYTES,
     PROGRAMS_SPARE,
 )
-from tasksprint.view import legacy
 from tasksprint.view.actors import hosts
 from tasksprint.view.client_changes import JobEnded
 from tasksprint.view.clients import draining
@@ -150,7 +150,7 @@ def submit(state: ClusterState, operation: Submit) -> None:
         return  # The submitter is retrying, and the job already exists.
     number = state.next_job
     state.next_job += 1
-    spec = operation.spec if state.rules.has_companions else legacy.spec_of_version_5(operation.spec)
+    spec = operation.spec if state.rules.has_companions else earlier_rules.spec_of_version_5(operation.spec)
     job = JobState(number, operation.job_id, spec, started_ms=state.time_ms, answers=[(0, b"")])
     job.began_s = state.utc_s
     state.jobs[number] = job

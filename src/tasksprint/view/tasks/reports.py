@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from tasksprint.legacy.view import earlier_rules
 from tasksprint.limits import (
     PARKED_REPORTS,
     VALUES_BYTES,
@@ -22,7 +23,6 @@ from tasksprint.limits import (
     WINDOW_MAX,
     WINDOW_WORK_MS,
 )
-from tasksprint.view import legacy
 from tasksprint.view.actors import replay
 from tasksprint.view.client_changes import Drop
 from tasksprint.view.jobs import jobs, retained_outputs, withdrawals
@@ -202,7 +202,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
         state.refuse("stale done", job)
         return
     if not state.rules.marks_results:
-        report = legacy.done_of_version_5(report)
+        report = earlier_rules.done_of_version_5(report)
     if report.raised and not state.rules.counts_raised_calls:
         report = replace(report, raised="")  # Legacy: release 0.3 ignores the field, and all replicas must agree.
     if not report.unfit:
@@ -313,7 +313,7 @@ def failed(state: ClusterState, job: JobState, task: Task, client: Client, repor
     elif state.rules.blames_machines:
         moved = tasks.fail_over(state, job, task, attempt, client, report.kind, report.error)
     else:
-        moved = legacy.client_failed(state, job, task, attempt, client, report)
+        moved = earlier_rules.client_failed(state, job, task, attempt, client, report)
     if not moved:
         tasks.try_failed(state, job, task, attempt, report.kind, report.error)
 

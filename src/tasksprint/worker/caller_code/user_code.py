@@ -72,7 +72,7 @@ class _Loader(SourceFileLoader):
 
 def _assign(module: ModuleType, pinned: Module) -> None:
     if pinned.constants:
-        import_module("tasksprint.worker.pickling.legacy_modules").assign(module, pinned.constants)
+        import_module("tasksprint.legacy.worker.modules").assign(module, pinned.constants)
 
 
 class _Users(NamedTuple):

@@ -2,7 +2,7 @@
 
 This behaviour must never change. This module holds the algorithms that were replaced. Where an old version merely
 lacked a step, the main code takes that step only under a rule, and `rules.Rules` lists them. Version 1 is in force for
-the first entries of every log. Release 0.1 had no versions of the rules, and the package `legacy_0_1` reads its logs.
+the first entries of every log. Release 0.1 had no versions of the rules, and the package `release_0_1` reads its logs.
 """
 
 from __future__ import annotations

@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from tasksprint.legacy.view.release_0_1 import placement
 from tasksprint.limits import ERROR_BYTES
 from tasksprint.view import deferred_work
 from tasksprint.view import operations as today
 from tasksprint.view.clients import clients, liveness
 from tasksprint.view.jobs import decisions, events, jobs
-from tasksprint.view.legacy_0_1 import placement
 from tasksprint.view.operations import Done, Failed, Lost, Returned, Unreachable
 from tasksprint.view.placement.task_queues import place_again
 from tasksprint.view.results import result_locations

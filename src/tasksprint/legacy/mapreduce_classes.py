@@ -1,4 +1,4 @@
-"""The class-based MapReduce of release 0.1. New programs use `tasksprint run mapreduce` (docs/mapreduce.md).
+"""The class-based MapReduce of release 0.1, which the programs of stored jobs import under its stored name.
 
     from tasksprint.apps.mapreduce.general import Job, MapReduce
 

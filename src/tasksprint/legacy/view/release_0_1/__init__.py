@@ -16,8 +16,8 @@ snapshot or replayed the log.
 The behaviour of this package must never change. tests/compat checks it against logs that the release wrote.
 """
 
-from tasksprint.view.legacy_0_1.conversion import upgrade
-from tasksprint.view.legacy_0_1.replay import apply, begins_later_release, begins_release
-from tasksprint.view.legacy_0_1.snapshots import is_snapshot, read_snapshot
+from tasksprint.legacy.view.release_0_1.conversion import upgrade
+from tasksprint.legacy.view.release_0_1.replay import apply, begins_later_release, begins_release
+from tasksprint.legacy.view.release_0_1.snapshots import is_snapshot, read_snapshot
 
 __all__ = ["apply", "begins_later_release", "begins_release", "is_snapshot", "read_snapshot", "upgrade"]

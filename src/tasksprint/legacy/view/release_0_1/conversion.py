@@ -12,9 +12,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from tasksprint.basics import codec
+from tasksprint.legacy.view.release_0_1.replay import watch_inputs
 from tasksprint.limits import ENDED_STATE_BYTES, LEAF_BYTES
 from tasksprint.view.jobs import events, jobs, stage_counts
-from tasksprint.view.legacy_0_1.replay import watch_inputs
 from tasksprint.view.placement import task_queues
 from tasksprint.view.results import result_locations
 from tasksprint.view.state.cluster_state import ClusterState

@@ -23,7 +23,8 @@ import cloudpickle
 from tasksprint.executor.caching import cache_key
 from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.pickling.pickles import ARRAYS_KEPT, Arrays, Pickled, Shared
-from tasksprint.worker.pickling import blobs, by_value, given, legacy
+from tasksprint.legacy.worker import pickles_0_2
+from tasksprint.worker.pickling import blobs, by_value, given
 
 _array_identities: dict[bytes, str] = {}  # The identities of recent large arrays, by their much faster checksums.
 
@@ -104,7 +105,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if kind is CodeType:
             return by_value.reduce_code(value)
         if kind is by_value.CachedFunction and not by_value.is_importable(value):
-            return legacy.cached, (value.__wrapped__, value.cache_parameters())
+            return pickles_0_2.cached, (value.__wrapped__, value.cache_parameters())
         reduced = super().reducer_override(value)
         if isinstance(value, type) and reduced is not NotImplemented and len(reduced) > 2:
             raise _NoKey  # The pickle of a copied class has a random identifier.
@@ -118,7 +119,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 class _Globals(dict[str, Any]):
     def __reduce__(self) -> Any:
-        return legacy.module_globals, ("__main__", dict(self))
+        return pickles_0_2.module_globals, ("__main__", dict(self))
 
 
 def _array_identity(array: Any) -> str:

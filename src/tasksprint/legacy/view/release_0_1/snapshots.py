@@ -13,8 +13,8 @@ import msgspec
 from msgspec import Struct
 
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
-from tasksprint.view.legacy_0_1.conversion import CLIENT_FIELDS, JOB_FIELDS, fields, rebuilt
-from tasksprint.view.legacy_0_1.replay import upgraded_spec
+from tasksprint.legacy.view.release_0_1.conversion import CLIENT_FIELDS, JOB_FIELDS, fields, rebuilt
+from tasksprint.legacy.view.release_0_1.replay import upgraded_spec
 from tasksprint.view.operations import Ballot, JobSpec, StartTask, pack_prerequisites
 from tasksprint.view.rules import Rulebook
 from tasksprint.view.state import records as today

@@ -1,0 +1,12 @@
+"""The modules that only read what earlier releases have stored. A reader of today's code can skip this package.
+
+Each part belongs to another package, may import what that package may, and is imported only by it.
+
+- `view` replays the logs of earlier rules, and reads the logs and snapshots of release 0.1.
+- `worker` runs the stored calls of releases 0.2 and 0.3.
+- `result_index` belongs to `storage`, and converts a client's results of release 0.1.
+- `cache_key_0_2` belongs to `executor`, and finds the cache entries of release 0.2.
+- `mapreduce_classes` belongs to `apps`. The programs of stored jobs import it.
+
+The behaviour of these modules must never change. tests/compat checks it against data that each release has written.
+"""
