@@ -33,7 +33,7 @@ install_programs() (
 )
 
 # The programs that the integration tests compare with or run in.
-PROGRAMS=(parallel:parallel bwrap:bubblewrap ip:iproute2 node:nodejs fish:fish tcsh:tcsh zsh:zsh)
+PROGRAMS=(parallel:parallel bwrap:bubblewrap ip:iproute2 node:nodejs fish:fish tcsh:tcsh zsh:zsh shellcheck:shellcheck)
 
 exec </dev/null # If standard input were closed, the next opened file would get descriptor 0.
 unset PYTHONHASHSEED PYTHONPATH

@@ -135,7 +135,7 @@ run_task() {
 exec 3>&1 1>&2
 while IFS= read -r line; do
   assignments=$(printf '%s\n' "$line" | awk "$json_to_shell")
-  (comma= inputs=0 restored=; answer)
+  (comma='' inputs=0 restored=''; answer)
   code=$?
   case $code in
     0) ;;

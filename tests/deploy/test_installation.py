@@ -55,6 +55,18 @@ def test_a_failed_installation_is_explained_and_leaves_nothing(home, failing, pr
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("name", ["ann tmp", "a*", "[a]nn", "ann's tmp", "ann\\tmp"])
+def test_an_installation_deletes_only_its_own_temporary_directory(home, tmp_path, name):
+    (temporary := tmp_path / name).mkdir()
+    (other := tmp_path / "ann").mkdir()
+    made, variables = Installation(), {"TMPDIR": str(temporary), "XDG_DATA_HOME": str(home / name)}
+    assert sh(UNPACK, made.archive(PLATFORM), **variables).returncode == 0
+    assert other.exists() and not list(temporary.iterdir())
+    machine = Machine.of(sh(made.probe, **variables).stdout.decode())
+    assert machine.is_installed and machine.place.startswith(str(home / name))
+
+
+@pytest.mark.integration
 def test_only_the_same_platform_gets_the_compiled_modules(home):
     def names(platform):
         with tarfile.open(fileobj=io.BytesIO(made.archive(platform))) as tar:

@@ -8,6 +8,8 @@ import fcntl
 import itertools
 import math
 import os
+import shlex
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -289,6 +291,34 @@ def test_the_script_sets_the_variables_of_the_host(values: dict[str, Any], varia
     environment = {"PATH": os.defpath, "SLURM_ARRAY_TASK_ID": "0", "KEPT": "1"}
     printed = subprocess.check_output(command, env=environment, text=True).strip()
     assert printed == expected
+
+
+def test_the_script_passes_no_value_of_a_variable_to_a_program_as_an_argument(tmp_path: Path) -> None:
+    for name in ("awk", "grep", "cut", "tr", "env"):
+        (spy := tmp_path / name).write_text(f'#!/bin/sh\necho "$@" >> "$LOG"\nexec {shutil.which(name)} "$@"\n')
+        spy.chmod(0o755)
+    options = batch.options_for(checked({"nodes": 1, "setup": "export NEW=1", "tasksprint": "true"}))
+    environment = {"PATH": f"{tmp_path}:{os.defpath}", "LOG": str(tmp_path / "log"), "KEY": "made-up-value"}
+    script = f"SLURM_ARRAY_TASK_ID=0\n{batch.submission('lab', [0], options).script}"
+    subprocess.run(["sh"], input=script, text=True, env=environment, check=True)
+    assert "made-up-value" not in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize(("number", "role"), [(0, []), (3, ["--no-coordinator"])])
+@pytest.mark.parametrize("sbatch", [(), ("-N2",)])
+def test_the_script_keeps_paths_with_special_characters_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, role: list[str], sbatch: tuple[str, ...]
+) -> None:
+    (folder := tmp_path / "ann's [a] *").mkdir()
+    monkeypatch.setenv("TASKSPRINT_HOME", str(folder))
+    (program := folder / "program").write_text('#!/bin/sh\nprintf "%s\\n" "$PWD" "$TASKSPRINT_HOME" "$@"\n')
+    program.chmod(0o755)
+    options = BatchOptions(shlex.quote(str(program)), sbatch=(*sbatch, f"--chdir={folder}"))
+    script = msgspec.structs.replace(batch.submission("lab", [number], options), is_array=False).script
+    srun = 'srun() { while [ "$1" != /bin/sh ]; do shift; done; "$@"; }'
+    environment = {"PATH": os.defpath, "SLURM_SUBMIT_DIR": str(tmp_path), "SLURM_NODEID": "0"}
+    printed = subprocess.check_output(["sh", "-c", f"{srun}\n{script}"], env=environment, text=True).splitlines()
+    assert printed[: printed.index("--cluster")] == [*[str(folder)] * 2, "host", "--name", f"node-{number:04d}", *role]
 
 
 def test_an_allocation_that_ends_between_two_rounds_has_not_failed_if_it_joined(stubs: Stubs) -> None:

@@ -38,8 +38,14 @@ NO_PYTHON, NO_PACKAGES = 71, 72  # The exit codes of INSTALL.
 TAIL_CHARS = 600
 # The directory is outside TASKSPRINT_HOME, which sandboxes hide.
 _PLACE = 'platform=$(uname -s)-$(uname -m); place="${{XDG_DATA_HOME:-$HOME/.local/share}}/tasksprint/{name}-$platform"'
-PROBE = _PLACE + '; test -x "$place/bin/python" && has=yes; echo; echo "tasksprint-probe $platform ${{has:-no}} $place"'
-UNPACK = 'set -e; sent=$(mktemp -d); trap "rm -rf $sent" EXIT; tar -xzf - -C "$sent"; sh "$sent/install" "$sent"'
+PROBE = (
+    f'{_PLACE}; has=no; test -x "$place/bin/python" && has=yes; '
+    r'printf "\ntasksprint-probe %s %s %s\n" "$platform" "$has" "$place"'
+)
+UNPACK = (
+    """set -e; sent=$(mktemp -d); trap 'rm -rf "$sent"' EXIT; """
+    '(cd "$sent"; tar -xzf -); sh "$sent/install" "$sent"'  # GNU tar would interpret a backslash in the value of -C.
+)
 # Machines may share their home directory, so each installs into a directory of its own, and the first link wins.
 INSTALL = f"""set -e
 {_PLACE}

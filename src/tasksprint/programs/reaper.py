@@ -28,7 +28,7 @@ while IFS= read -r line; do
 done
 for pid in $groups; do kill -9 "-$pid"; done
 for folder; do
-  for try in 1 2 3 4 5; do
+  for _ in 1 2 3 4 5; do
     rm -rf -- "$folder"
     [ -e "$folder" ] || break
     sleep 0.2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import sys
 
@@ -61,6 +62,15 @@ def test_the_script_is_installed_where_the_shell_looks_for_it(shell, tmp_path, m
     lines = files[".zshrc"].splitlines()
     assert lines[0] == "echo mine"
     assert len(lines) == (2 if shell == "zsh" else 1)
+
+
+def test_zsh_finds_the_script_in_a_directory_with_special_characters(tmp_path, monkeypatch):
+    monkeypatch.setenv("ZDOTDIR", str(tmp_path))
+    monkeypatch.setenv("XDG_DATA_HOME", str(data := tmp_path / "ann's [data]"))
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    completion.completion.main(["zsh", "--install"], standalone_mode=False)
+    words = shlex.split((tmp_path / ".zshrc").read_text(), comments=True)
+    assert words == ["source", str(data / "tasksprint" / "completion.zsh")]
 
 
 def test_the_manual_page_has_all_commands_and_options():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -87,7 +88,8 @@ def _zsh(text: str) -> str:
     before = zshrc.read_text() if zshrc.exists() else ""
     if MARK not in before:
         with open(zshrc, "a") as file:
-            file.write(f"{'' if before.endswith(chr(10)) or not before else chr(10)}source '{path}'  {MARK}\n")
+            file.write("" if before.endswith("\n") or not before else "\n")
+            file.write(f"source {shlex.quote(str(path))}  {MARK}\n")
     return f"wrote {path}, which {zshrc} loads; completion works in new shells"
 
 

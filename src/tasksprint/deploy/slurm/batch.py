@@ -241,7 +241,8 @@ class Submission(Struct, frozen=True):
         start = ["tasksprint_machine=$SLURM_ARRAY_TASK_ID"]
         if not self.is_array:
             folder = shlex.quote(BatchOptions(sbatch=tuple(self.requests)).value_of("-D", "--chdir") or ".")
-            start = [f"tasksprint_machine={self.numbers[0]}", f'cd "$SLURM_SUBMIT_DIR" && cd {folder}']
+            # As in an array, the job also starts on a host that lacks the directory.
+            start = [f"tasksprint_machine={self.numbers[0]}", f'{{ cd "$SLURM_SUBMIT_DIR" && cd {folder}; }} || true']
         directives = [f"#SBATCH {_quote(option)}" for option in options]
         return "\n".join(["#!/bin/bash", *directives, *start, *self.body]) + "\n"
 
@@ -287,15 +288,15 @@ def submission(
 
 def _start_lines(options: BatchOptions, arguments: list[str], *, is_autoscaled: bool) -> list[str]:
     """Return lines that run `tasksprint host` on each host of the job."""
-    role = f'[ "$tasksprint_machine" -lt {COORDINATORS} ] && role= || role=--no-coordinator'
+    role = f'if [ "$tasksprint_machine" -lt {COORDINATORS} ]; then set --; else set -- --no-coordinator; fi'
     lines = [
         'name="node-$(printf %04d "$tasksprint_machine")"',
-        "role='--no-coordinator --autoscaled'" if is_autoscaled else role,
+        "set -- --no-coordinator --autoscaled" if is_autoscaled else role,
     ]
-    start = f'exec {options.program} host --name "$name" $role {shlex.join(arguments)}'
+    start = f'exec {options.program} host --name "$name" "$@" {shlex.join(arguments)}'
     if not options.may_span_hosts:
         return [*lines, start]
-    further = '[ "$SLURM_NODEID" = 0 ] || { name="$name.$SLURM_NODEID"; role="$role --no-coordinator"; }'
+    further = '[ "$SLURM_NODEID" = 0 ] || { name="$name.$SLURM_NODEID"; set -- "$@" --no-coordinator; }'
     srun = (
         'srun --nodes="$SLURM_JOB_NUM_NODES" --ntasks="$SLURM_JOB_NUM_NODES" --ntasks-per-node=1 '
         '${SLURM_CPUS_PER_TASK:+--cpus-per-task="$SLURM_CPUS_PER_TASK"} --export=ALL --mpi=none --wait=0 '

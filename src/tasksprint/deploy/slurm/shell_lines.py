@@ -14,6 +14,9 @@ LIST_VARIABLES = (
     """&& n !~ /^(PWD|OLDPWD|SHLVL|SLURM_.*|tasksprint_.*)$/) """
     """{ v = ENVIRON[n]; gsub(/\\n/, " ", v); print n "=" v } }'"""
 )
+# Reads two such lists with an empty line between them, and prints the names whose lines are new in the second. The
+# values must not be arguments of a program, because every user can read those.
+CHANGED_NAMES = """awk -F= '!NF { later = 1; next } !later { seen[$0] = 1 } !($0 in seen) { printf "%s,", $1 }'"""
 # Tells the client when the job will end. Slurm has a variable for that only from version 23.02 on.
 END_TIME = (
     "tasksprint_job=${SLURM_ARRAY_JOB_ID:+${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID}",
@@ -21,7 +24,7 @@ END_TIME = (
     '[ -n "$tasksprint_end" ] || [ -z "$SLURM_JOB_ID" ] || tasksprint_end=$(',
     '    SLURM_TIME_FORMAT=%s squeue --noheader --jobs="${tasksprint_job:-$SLURM_JOB_ID}" --format=%e 2> /dev/null)',
     "case $tasksprint_end in *[!0-9]*) tasksprint_end= ;; esac",
-    "export TASKSPRINT_END_TIME=$tasksprint_end",
+    'export TASKSPRINT_END_TIME="$tasksprint_end"',
 )
 # These two messages enclose the output of a setup command that has failed, in the job's log.
 SETUP_BEGINS, SETUP_FAILED = "tasksprint: running the setup command ", "tasksprint: the setup command "
@@ -44,9 +47,13 @@ def setup(commands: Sequence[str]) -> list[str]:
         lines.append(f"printf '%s\\n' {shlex.quote(SETUP_BEGINS + shown)} >&2")
         lines.append(f"eval {shlex.quote(command)} || {{ echo {error} $? >&2; exit 1; }}")
     exported = "".join(f"{name}," for name in re.findall(r"\bexport +(?!SLURM_)([A-Za-z]\w*)", text, re.ASCII))
-    changed = """$(tasksprint_variables | grep -avxF -e "$tasksprint_before" | cut -d= -f1 | tr '\\n' ,)"""
-    # The commands may have set options of the shell that the remaining lines do not expect.
-    return [*lines, "set +eu", f'export TASKSPRINT_PASS_ENV="{exported}{changed}$TASKSPRINT_PASS_ENV"']
+    both_lists = """{ printf '%s\\n\\n' "$tasksprint_before"; tasksprint_variables; }"""
+    return [
+        *lines,
+        "set +eu",  # The commands may have set options of the shell that the remaining lines do not expect.
+        f"tasksprint_changed=$({both_lists} | {CHANGED_NAMES})",
+        f'export TASKSPRINT_PASS_ENV="{exported}$tasksprint_changed$TASKSPRINT_PASS_ENV"',
+    ]
 
 
 def client_variables(pass_env: str | None, scratch: str | None) -> list[str]:
