@@ -21,7 +21,7 @@ from tasksprint.apps.commands.request import Request
 from tasksprint.cli.setup import new
 from tasksprint.deploy import installation, kubernetes
 from tasksprint.deploy.slurm import batch
-from tasksprint.programs import reaper
+from tasksprint.programs import command_variables, reaper
 from tasksprint.shell_map import workdir
 from tasksprint.submitter import input_files
 
@@ -90,8 +90,10 @@ def generated(monkeypatch):
         "deploy/installation.py": [installation.UNPACK, *installing],
         "deploy/kubernetes.py": list(kubernetes.SCRIPTS.values()),
         "deploy/slurm/batch.py": batch_scripts(),
+        "programs/command_variables.py": [command_variables.WRAPPER_END],
         "programs/reaper.py": [reaper._SCRIPT],
         "programs/sandbox.py": literals("programs/sandbox.py", "^test "),
+        "programs/set_variables.py": literals("programs/set_variables.py", "^exec "),
         "shell_map/workdir.py": [workdir.entered(each).line for each in commands],
         "submitter/input_files.py": [input_files.GUARD],
     }

@@ -44,11 +44,15 @@ print(json.dumps([found, list({slots for _, slots in clients})]))
 """
 KILLED = """
 import os, sys
+from distributed import Client
 from tasksprint import Cluster, Executor
 
-os.environ.update(OF_SCRIPT="script", OF_BOTH="script", CUDA_DEVICE_ORDER="script")
-with Cluster.dask(sys.argv[1]) as cluster, Executor(cluster) as ex:
-    assert list(ex.map(os.getenv, ["OF_SCRIPT", "OF_BOTH", "CUDA_DEVICE_ORDER"])) == ["script", "machine", None]
+os.environ.update(OF_SCRIPT="made-up", OF_BOTH="made-up")
+with Cluster.dask(sys.argv[1]) as cluster, Executor(cluster, environment={"GIVEN": "made-up"}) as ex:
+    with Client(sys.argv[1]) as other:
+        plugins = other.run_on_scheduler(lambda dask_scheduler: dask_scheduler.worker_plugins)
+    assert b"made-up" not in plugins[cluster.name]
+    assert list(ex.map(os.getenv, ["OF_SCRIPT", "OF_BOTH", "GIVEN"])) == [None, "machine", "made-up"]
     print(ex.submit(len, bytes(1 << 20)).result(), cluster.secret_file, flush=True)
     ex.submit(__import__("time").sleep, 1000).result()
 """

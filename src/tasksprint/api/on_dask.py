@@ -22,8 +22,7 @@ from tasksprint.api.connect import ClusterAddress
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
-from tasksprint.programs.child import MACHINE_VARIABLES
-from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables
+from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -49,8 +48,6 @@ class ClusterOnDask:
         self._security = getattr(scheduler, "security", None)
         self._name = f"dask-{secrets.token_hex(3)}"
         self._errors: set[str] = set()
-        # A worker has its own installation and devices.
-        self._variables = ScriptVariables(*OF_SESSION, *MACHINE_VARIABLES, "PYTHON*", "LD_*")
 
     @asynccontextmanager
     async def start(self) -> AsyncIterator[ClusterConnection]:
@@ -65,11 +62,13 @@ class ClusterOnDask:
             except LocalError as error:
                 raise ClusterError(str(error)) from None
             secret = _saved_secret(home)
-            self.address = ClusterAddress((ready["address"],), self._name, home / "secret", variables=self._variables)
+            # Every client of Dask's scheduler can read a plugin, so the script's variables stay here.
+            variables = ScriptVariables("*")
+            self.address = ClusterAddress((ready["address"],), self._name, home / "secret", variables=variables)
             # The token need not expire, because the cluster ends with the script.
             token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
             dask.subscribe_topic(self._name, self._warn)
-            for plugin in _plugins(self._name, tokens.write(token), dask.id, self._variables.first):
+            for plugin in _plugins(self._name, tokens.write(token), dask.id):
                 await dask.register_plugin(plugin)
             stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())
@@ -113,7 +112,7 @@ def _saved_secret(home: Path) -> bytes:
     return secret
 
 
-def _plugins(cluster: str, token: str, owner: str, variables: dict[str, str]) -> list[Any]:
+def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
     """Return the plugins for Dask's scheduler and workers. They are pickled by value, so those need no TaskSprint."""
     from distributed import SchedulerPlugin, WorkerPlugin
 
@@ -141,7 +140,7 @@ def _plugins(cluster: str, token: str, owner: str, variables: dict[str, str]) ->
             try:
                 from tasksprint.local.owned_host import beside_worker
 
-                self.host, arguments = beside_worker(cluster, worker, variables)
+                self.host, arguments = beside_worker(cluster, worker)
                 await self.host.start(arguments, token)
             except Exception as error:
                 worker.log_event(cluster, [str(worker.name), str(error)])

@@ -1,4 +1,7 @@
-"""A job's environment variables, which may be credentials. They travel in its commands, as `env NAME=VALUE ...`."""
+"""A job's environment variables, which may be credentials. They travel in its commands, as `env NAME=VALUE ...`.
+
+No process gets such a command line: `programs.command_variables` takes the values out first.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ HIDDEN = "(hidden)"
 
 
 def with_variables(command: Sequence[str], assignments: Sequence[str]) -> list[str]:
-    """Return a command that sets these variables, each given as NAME=VALUE. Every machine has the program `env`."""
+    """Return a command that sets these variables, each given as NAME=VALUE."""
     return ["env", *assignments, *command] if assignments else list(command)
 
 

@@ -24,6 +24,10 @@ _DAEMONS = {
 
 def main() -> None:
     """Run the `tasksprint` program."""
+    if any(word.startswith("--env") for word in sys.argv):
+        from tasksprint.cli.own_command_line import hide_values
+
+        hide_values()
     _open_standard_streams()
     _complete_partial_writes()
     if "--owned" in sys.argv and sys.argv[1] in _DAEMONS:

@@ -17,9 +17,9 @@ from typing import Any
 
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import exit_reason
-from tasksprint.programs.child import describe_exit
+from tasksprint.programs.child import MACHINE_VARIABLES, describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
-from tasksprint.programs.site_variables import inherited
+from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables, inherited
 
 STOP_S = 15.0
 
@@ -94,14 +94,16 @@ class OwnedHost:
                     await asyncio.shield(self._ended)
 
 
-def beside_worker(cluster: str, worker: Any, of_script: Mapping[str, str]) -> tuple[OwnedHost, list[str]]:
+def beside_worker(cluster: str, worker: Any) -> tuple[OwnedHost, list[str]]:
     """Return a temporary host whose client has the resources and lifetime of a Dask worker, and its arguments.
 
-    Its programs inherit the variables `of_script`.
+    Its programs inherit the worker's variables, as Dask's tasks do.
     """
     home = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=worker.local_directory)).absolute()
     variables = {"TASKSPRINT_END_TIME": str(int(time.time() + worker.lifetime))} if worker.lifetime else {}
     arguments = ["--no-coordinator", "--join", "-", f"--client=--slots={worker.state.nthreads}"]
     if memory := worker.memory_manager.memory_limit:
         arguments.append(f"--client=--memory={memory}")
-    return OwnedHost(cluster, "worker", home, inherited(of_script) | variables), arguments
+    # Programs get the machine's variables anyway, and those of Python and the linker must not override ours.
+    of_worker = ScriptVariables(*OF_SESSION, *MACHINE_VARIABLES, "PYTHON*", "LD_*").first
+    return OwnedHost(cluster, "worker", home, inherited(of_worker) | variables), arguments

@@ -30,6 +30,7 @@ from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
 from tasksprint.programs import fork_server, forks, gpus, slurm_allocation
 from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
+from tasksprint.programs.command_variables import without_values
 from tasksprint.programs.deadlines import Deadlines
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox, exit_code, hidden_paths
@@ -195,8 +196,8 @@ class ChildProcess:
     def _popen(
         self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str] | None
     ) -> subprocess.Popen[bytes] | fork_server.ForkedNode:
+        command, variables = without_values(command, clean_environment(environment))
         argv = expanded(command)
-        variables = clean_environment(environment)
         where = str(folder)
         if not os.path.isdir(where):
             raise StartError(f"cannot start {argv[0]!r}: its working directory {where} does not exist")

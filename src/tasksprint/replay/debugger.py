@@ -8,6 +8,7 @@ import signal
 from pathlib import Path
 
 from tasksprint.programs.child import clean_environment, expanded
+from tasksprint.programs.command_variables import without_values
 from tasksprint.replay.errors import ReplayError
 
 PDB = ["-m", "tasksprint.sdk.debugging"]
@@ -17,9 +18,10 @@ SDK = ["-m", "tasksprint.sdk"]
 def run_in_terminal(command: list[str], folder: Path) -> int:
     """Run the command on this terminal and return its exit code. Ctrl-C is left for the debugger to handle."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    command, environment = without_values(command, clean_environment())
     words = expanded(command)
     with contextlib.chdir(folder):
-        pid = os.posix_spawnp(words[0], words, clean_environment(), setsigdef=[signal.SIGINT, signal.SIGPIPE])
+        pid = os.posix_spawnp(words[0], words, environment, setsigdef=[signal.SIGINT, signal.SIGPIPE])
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 

@@ -1,9 +1,8 @@
 """Names of the environment variables through which TaskSprint's processes pass settings to their children.
 
 On a cluster that a script has started, the coordinators' log stores no value of the script's variables. A machine keeps
-its own values, including whatever a Dask worker has inherited, and `Cluster.dask` sends the others over Dask's
-connections. What the script changes between starting the cluster and its first call is uploaded like a large argument,
-so the clients store it with the job.
+its own values. What the script changes between starting the cluster and its first call is uploaded like a large
+argument, so the clients store it with the job. `Cluster.ssh` and `Cluster.dask` send no variables.
 """
 
 from __future__ import annotations
