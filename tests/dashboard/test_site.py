@@ -177,7 +177,7 @@ def test_the_page_and_its_endpoints(page: TestClient) -> None:
     assert log.endswith("<b>hello</b>\n")
     metrics = page.get("/metrics").text
     assert "tasksprint_has_leader 1.0" in metrics
-    assert f'tasksprint_job_done{{job="{2:032}",job_id="{2:032}",name="<script>' in metrics
+    assert f'tasksprint_job_done{{job_id="{2:032}",name="<script>' in metrics
 
 
 @pytest.mark.parametrize("waits_for_caller", [False, True])

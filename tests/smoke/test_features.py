@@ -4,6 +4,7 @@ import json
 import operator
 import os
 import subprocess
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -160,16 +161,21 @@ def test_the_root_finder(command):
     assert [line.split()[0] for line in printed.splitlines()[1:3]] == ["-2", "2"]
 
 
-def test_the_dashboard(environment):
+def test_the_dashboard(environment, tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    words = [*TASKSPRINT, "dashboard", "--listen", address]
+    words = [*TASKSPRINT, "dashboard", "--listen", address, "--metrics-token-file", tmp_path / "token"]
     with subprocess.Popen(
         words, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as server:
         try:
-            assert address in server.stdout.readline()
+            printed = server.stdout.readline().strip()
             opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            with opener.open(f"http://{address}/metrics", timeout=TIMEOUT_S) as response:
-                assert b"tasksprint_clients" in response.read()
+            bearer = {"Authorization": f"Bearer {(tmp_path / 'token').read_text().strip()}"}
+            for request in (f"{printed}metrics", urllib.request.Request(f"http://{address}/metrics", headers=bearer)):
+                with opener.open(request, timeout=TIMEOUT_S) as response:
+                    assert b"tasksprint_clients" in response.read()
+            with pytest.raises(urllib.error.HTTPError, match="403") as refused:
+                opener.open(f"http://{address}/state", timeout=TIMEOUT_S)
+            refused.value.close()
         finally:
             server.terminate()

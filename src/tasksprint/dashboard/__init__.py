@@ -1,7 +1,7 @@
 """The read-only web dashboard, and the timelines and reports of jobs.
 
 - `watch` queries the coordinators, and `machines` queries the clients. `site` serves the page, its JSON data and the
-  metrics.
+  metrics. `access` admits only those who have a token.
 - `timeline` collects the times at which a job's tasks ran. `perfetto` exports these times as a trace. `accounting`
   analyses them, and `report` shows the analysis as HTML.
 - `browsers/` is a separate web site. A browser that opens it joins the cluster as a client.

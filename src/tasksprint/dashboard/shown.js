@@ -14,6 +14,7 @@ export function create(tag, attributes = {}, ...content) {
 
 export async function getJson(path) {
   const answer = await fetch(path)
+  if (answer.status === 403) throw new Error('it has a new address, which it printed when it started')
   const data = await answer.json().catch(() => ({ error: `HTTP status ${answer.status}` }))
   if (!answer.ok) throw new Error(data.error)
   return data

@@ -33,11 +33,10 @@ HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; "
     "img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "same-origin",  # The address has a token.
     "Cache-Control": "no-store",
 }
-# The labels of the per-job metrics. Both `job` and `job_id` hold the job's id, because Prometheus reserves the label
-# `job` for itself and renames ours to `exported_job`.
-JOB_LABELS = ("job", "job_id", "name")
+JOB_LABELS = ("job_id", "name")  # Prometheus reserves the label `job` for itself.
 FILES = ("page.css", "page.js", "allocations.js", "job_detail.js", "shown.js", "timeline.js", "icon.svg")
 
 
@@ -160,7 +159,7 @@ class Metrics:
         ):
             metric = GaugeMetricFamily(f"tasksprint_job_{field}", f"{meaning}, per running job", labels=JOB_LABELS)
             for job in jobs:
-                metric.add_metric([job["job"], job["job"], job["name"]], job[field])
+                metric.add_metric([job["job"], job["name"]], job[field])
             yield metric
         yield from self._machines(clients)
         yield from scaling_metrics(state["cluster"].get("autoscaler", {}))

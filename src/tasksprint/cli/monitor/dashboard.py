@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import click
 
+from tasksprint.basics.home import home
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.shared_options import PathArgument, load_secret
 
 DEFAULT_ADDRESS = "127.0.0.1:8650"
 CONNECTIONS_MAX = 2_000  # The limit on concurrent HTTP connections. Further requests get status 503.
@@ -18,10 +22,15 @@ CONNECTIONS_MAX = 2_000  # The limit on concurrent HTTP connections. Further req
     metavar="HOST:PORT",
     help=f"Address at which to serve the page.  [default: {DEFAULT_ADDRESS}, or a free port]",
 )
-def dashboard(cluster: ClusterOptions, listen: str | None) -> None:
+@click.option(
+    "--metrics-token-file",
+    type=PathArgument(),
+    help="File with the bearer token that Prometheus sends to /metrics. It is created if it is missing.",
+)
+def dashboard(cluster: ClusterOptions, listen: str | None, metrics_token_file: Path | None) -> None:
     """Show a cluster's jobs, machines and coordinators in the browser, and serve /metrics for Prometheus.
 
-    Anyone who can reach the address can see the page, so by default it is served only to this machine.
+    The printed address has a random token, without which nobody can see the page.
     """
     try:
         from tasksprint.cli.monitor.web_server import WebServer
@@ -30,6 +39,7 @@ def dashboard(cluster: ClusterOptions, listen: str | None) -> None:
         raise Failure(f"the dashboard needs {error.name}: pip install 'tasksprint[dashboard]'", 2) from None
     from tasksprint.dashboard.watch import ClusterWatcher
 
+    metrics_token = _metrics_token(metrics_token_file) if metrics_token_file else b""
     server = WebServer(listen or DEFAULT_ADDRESS, or_free=listen is None)
 
     async def work(connection: object) -> None:
@@ -40,8 +50,17 @@ def dashboard(cluster: ClusterOptions, listen: str | None) -> None:
             watch.why_ended = lambda: "the dashboard has been stopped"
 
         try:
-            await server.serve(lambda hosts: site(watch, hosts), stop, limit_concurrency=CONNECTIONS_MAX)
+            await server.serve(lambda hosts: site(watch, hosts), stop, metrics_token, limit_concurrency=CONNECTIONS_MAX)
         finally:
             watch.close()
 
     cluster.run(work)
+
+
+def _metrics_token(path: Path) -> bytes:
+    """Read or create the token, and hide its file from the programs in this machine's sandboxes."""
+    from tasksprint.programs.private import REGISTRY, remember
+
+    token = load_secret(path, create=True)
+    remember(home() / REGISTRY, [path])
+    return token

@@ -12,6 +12,7 @@ import uvicorn
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.process_exit import raise_files_limit
+from tasksprint.dashboard.access import TokenRequired
 from tasksprint.dashboard.listening import bound
 from tasksprint.limits import FILES_MAX
 from tasksprint.transport import LinkError, parse_address
@@ -48,20 +49,28 @@ class WebServer:
             ) from None
 
     async def serve(
-        self, make_app: Callable[[list[str]], Any], on_shutdown: Callable[[], None] = lambda: None, **options: Any
+        self,
+        make_app: Callable[[list[str]], Any],
+        on_shutdown: Callable[[], None] = lambda: None,
+        metrics_token: bytes = b"",
+        **options: Any,
     ) -> None:
-        """Serve the application until a signal arrives. Requests in progress then get SHUTDOWN_S to finish.
+        """Print an address with a new token, and serve the application there until a signal arrives.
+
+        Requests in progress then get SHUTDOWN_S to finish.
 
         Parameters:
             make_app: Returns the ASGI application, given the allowed values of the Host header.
             on_shutdown: Called when the signal arrives.
+            metrics_token: A bearer token that opens `/metrics`, if any.
             options: Further settings for `uvicorn.Config`.
         """
         raise_files_limit(FILES_MAX)  # Each open browser tab holds a connection, and so a file descriptor.
         is_open = self.host in ("0.0.0.0", "::")
-        page = make_app(["*"] if is_open else ["127.0.0.1", "localhost", "[::1]", self.host])
+        hosts = ["*"] if is_open else ["127.0.0.1", "localhost", "[::1]", self.host]
+        page = TokenRequired(make_app(hosts), metrics_token)
         name = f"[{self.host}]" if ":" in self.host else self.host
-        click.echo(f"http://{name}:{self._socket.getsockname()[1]}/", err=True)
+        click.echo(f"http://{name}:{self._socket.getsockname()[1]}{page.path}", err=True)
         options |= {"log_level": "error", "lifespan": "off", "timeout_graceful_shutdown": SHUTDOWN_S}
         config = uvicorn.Config(page, **options)
         await GracefulServer(config, on_shutdown).serve([self._socket])
