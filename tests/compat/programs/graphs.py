@@ -27,13 +27,10 @@ def wait(number):
 
 
 class Late:
-    """An item that holds up the first call to receive it from another one, which is the call that shuffles it."""
-
-    def __init__(self, number):
-        self.number = number
+    """An item that holds up the first call to receive it from another one."""
 
     def __reduce__(self):
-        return wait, (self.number,)
+        return wait, (7,)
 
 
 def delayed():
@@ -43,7 +40,11 @@ def delayed():
 def bag():
     import dask.bag
 
-    return dask.bag.from_sequence([7] * 8, npartitions=2).map(Late).groupby(lambda _: 0, npartitions=2, shuffle="disk")
+    def group(item):
+        item.append(Late())  # The next call is the one that shuffles the groups.
+        return 0
+
+    return dask.bag.from_sequence([[], []], npartitions=2).groupby(group, npartitions=2, shuffle="disk")
 
 
 def frame():
@@ -51,7 +52,7 @@ def frame():
     import pandas
 
     def rows(_):
-        return pandas.DataFrame({"key": range(8), "item": [Late(7)] * 8})
+        return pandas.DataFrame({"key": range(8), "item": [Late()] * 8})
 
     dask.config.set({"dataframe.convert-string": False})
     return dask.dataframe.from_map(rows, range(2), meta=rows(0)[:0]).shuffle("key", shuffle_method="disk")

@@ -76,8 +76,3 @@ def known_value(argument: Any, inputs: Mapping[Key, Any]) -> Any:
         return argument.value
     key = referenced_key(argument)
     return argument if key is None else inputs.get(key, argument)
-
-
-def call(node: GraphNode, values: dict[Key, Any]) -> Any:
-    """Run a task. Legacy: stored calls from earlier releases refer to this function by name."""
-    return node(values)

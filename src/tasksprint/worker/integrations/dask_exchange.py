@@ -75,14 +75,3 @@ def merge_rows(*frames: Any) -> Any:
     from tasksprint.worker.integrations.dask_internals import concat
 
     return concat(list(frames))
-
-
-# --- Legacy: stored calls of earlier releases refer to these functions ---
-
-
-def select_items(groups: Groups, first: int, last: int) -> Groups:
-    return split_items([(first, last)], groups)[0]
-
-
-def select_rows(column: str, frame: Any, first: int, last: int) -> Any:
-    return split_rows(column, [(first, last)], frame)[0]
