@@ -132,24 +132,10 @@ def test_random_numbers_depend_on_the_seed_and_the_key(cluster):
     assert drawn(seed=1) == [first, second]
 
 
-@pytest.mark.slow
-def test_calls_after_a_graph_have_the_numbers_and_so_the_seeds_of_release_0_3(executor):
-    chain = dask.delayed(int)()
-    for _ in range(120):
-        chain += 1
-    ones = da.ones((6, 6), chunks=2)
-    frame = dd.from_pandas(pandas.DataFrame({"k": range(60), "v": 1}), npartitions=9)
-    calls_in_0_3 = [
-        (chain, 3),
-        ((ones @ ones).sum(), 40),
-        (frame.shuffle("k", npartitions=10, shuffle_method="disk"), 95),
-        (db.range(60, npartitions=1).groupby(abs, npartitions=1), 1),
-        (db.range(60, npartitions=1).groupby(abs, npartitions=9), 15),
-    ]
-    for collection, count in calls_in_0_3:
-        before = executor.submit(int).number
-        collection.compute()
-        assert executor.submit(int).number - before - 1 == count
+def test_a_graph_changes_neither_the_numbers_nor_the_seeds_of_later_calls(executor):
+    before = executor.submit(int).number
+    assert dask.delayed(sum)([dask.delayed(abs)(-1), dask.delayed(abs)(-2)]).compute() == 3
+    assert executor.submit(int).number == before + 1
 
 
 def test_a_chain_of_tasks_may_pass_what_cannot_be_pickled():

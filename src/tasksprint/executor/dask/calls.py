@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections import Counter, deque
+from collections import Counter
 from concurrent.futures import CancelledError
 from dataclasses import dataclass
-from itertools import islice
 from pickle import PicklingError
 from typing import Any
 
@@ -43,7 +42,7 @@ class GraphCall(Call[Any]):
     """A call that runs Dask tasks.
 
     How many there are depends on timing. So they are numbered from FIRST_NUMBER on, and do not shift the numbers
-    and seeds of the user's own calls (see `computation`).
+    and seeds of the user's own calls.
     """
 
     sent_bytes = 0  # The size of the pickled tasks and their constants.
@@ -85,11 +84,6 @@ class GraphCalls:
     def submit_task(self, name: str, requirements: Requirements, task: Deferred, *, is_fetched: bool) -> Call[Any]:
         """Submit a call whose result is the task's value."""
         return self._submit(name, requirements, task, is_fetched=is_fetched, has_pieces=False)
-
-    def skip(self, count: int) -> None:
-        """Use up this many of the numbers of the user's own calls."""
-        with self._session.thread.lock:
-            deque(islice(self._session.open_calls.numbers, count), maxlen=0)
 
     def kill(self, future: Any) -> None:
         self._session.kill(future)

@@ -1,14 +1,14 @@
 """One run of a Dask graph: it sends what the planner chooses, handles the ends of the calls, and stops at an error.
 
 A bundle whose worker process dies is retried three times, and then so is each of its chains alone. A task's seed is
-derived from the Executor's seed, the number of the graph and the task's key. The seeds of later calls depend on the
-shape of the graph, but not on its bundles.
+derived from the Executor's seed, the number of the graph and the task's key. A graph does not change the seeds of
+later calls.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
@@ -84,8 +84,6 @@ class Computation:
         self._rules = rules = TaskRules(tasks, request.annotations, most, self._caller, self._results, data)
         ranks, costs = order(request.graph), Costs(tasks)
         self._layout = Layout(tasks, state.dependents, ranks, request.splits, costs, rules.annotations, rules.sharing)
-        has_chains = most is not Sharing.NONE
-        self._calls.skip(count(self._layout, request.wanted, rules.needs_no_call, has_chains=has_chains))
         # A profiler times each task from `pretask` to `posttask`, so the task must not wait in a queue meanwhile.
         self._planner = Planner(
             self._layout, rules.needs_no_call, sends_ahead=not is_watched, queues_calls=not state.has_posttask
@@ -270,57 +268,3 @@ def _lacked_input(future: Future[Any]) -> bool:
     """Return whether a call did not run because one of the values that it was sent ahead of was not there for it."""
     assert isinstance(future, Call)
     return not future.task or (future.end is not None and split_failure(future.end.error)[0] == "missing_key")
-
-
-# --- The call numbers that a graph uses up ---
-#
-# The seed of a call is derived from its number, so the calls that follow a graph must get the same numbers in every run
-# and in every release. The number of bundles depends on timing. A graph therefore counts as the calls that release 0.3
-# made for it: one for each chain, with shuffles that go through stages of FAN_OUT parts. These rules must not change.
-
-CHAIN_TASKS = 50
-FAN_OUT = 8
-
-
-def count(layout: Layout, wanted: Container[Key], needs_no_call: Callable[[Key], bool], *, has_chains: bool) -> int:
-    """Return how many call numbers the graph uses up."""
-    tasks, exchanges = layout.tasks, [each for each in layout.splits.exchanges if each.receives[0] in layout.tasks]
-    total = sum(_routing_calls(each.sources, len(each.receives), has_chains=has_chains) for each in exchanges)
-    routing = {key for each in exchanges for key in each.routing}
-    counted = {key for key in tasks if key not in routing and not needs_no_call(key)}
-    receives = {key for each in exchanges for key in each.receives}
-    following: dict[Key, Key] = {}
-    for key in counted if has_chains else ():
-        if len(layout.dependents[key]) == 1 and key not in wanted:
-            (reader,) = layout.dependents[key]
-            is_only_input = all(each == key or each not in tasks for each in tasks[reader].dependencies)
-            if is_only_input and reader in counted and reader not in receives and _are_alike(layout, key, reader):
-                following[key] = reader
-    for key in counted.difference(following.values()):
-        length = 1
-        while key in following:
-            key, length = following[key], length + 1
-        total += -(-length // CHAIN_TASKS)
-    return total
-
-
-def _are_alike(layout: Layout, key: Key, reader: Key) -> bool:
-    annotations = layout.annotations(key)
-    return not annotations[1].retries and annotations == layout.annotations(reader)
-
-
-def _routing_calls(sources: int, partitions: int, *, has_chains: bool) -> int:
-    """Return the number of calls that select and merge the parts of a shuffle, without those that receive them."""
-    if partitions == 1:  # The sources' own tasks select the only part. A single one is in the chain that receives it.
-        return -1 if has_chains and sources == 1 else 0
-    total, sizes = 0, _batch_sizes(partitions, -(-partitions // FAN_OUT))
-    for size in sizes:
-        batches = [sources] if size == 1 else _batch_sizes(sources, len(sizes))
-        total += sources - (batches.count(1) if has_chains else 0)  # A single part is in the chain that merges it.
-        if size > 1:
-            total += len(batches) + _routing_calls(len(batches), size, has_chains=has_chains)
-    return total
-
-
-def _batch_sizes(items: int, size: int) -> list[int]:
-    return [min(size, items - start) for start in range(0, items, size)]

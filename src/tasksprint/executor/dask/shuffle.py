@@ -13,6 +13,7 @@ through a coarser stage. Rows keep their input order.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -46,21 +47,11 @@ class _Shuffle:
 
 
 @dataclass
-class Exchange:
-    """The shape of one shuffle, for counting the call numbers that it uses up."""
-
-    sources: int  # The number of input partitions.
-    receives: list[Key]  # The last task of each output partition.
-    routing: set[Key]  # The other tasks, except those that also group a bag's items or feed only one partition.
-
-
-@dataclass
 class Splits:
     """The tasks whose values are dicts of parts, and the tasks that read only one part of each such input."""
 
     counts: dict[Key, int] = field(default_factory=dict)  # The number of parts, by the key of the splitting task.
     parts: dict[Key, int] = field(default_factory=dict)  # The part that is read, by the key of the merging task.
-    exchanges: list[Exchange] = field(default_factory=list)
 
 
 def replace_disk_shuffles(graph: Graph) -> Splits:
@@ -101,9 +92,6 @@ def _replace(graph: Graph, store: Key, shuffle: _Shuffle, splits: Splits) -> Non
         stages = _Stages(graph, splits, token, dask_exchange.split_items, dask_exchange.merge_items)
         sources = [_grouped_items(writer) for writer in writers]
     received = dict(stages.route(sources, sorted({partition for _, partition, _ in shuffle.readers})))
-    is_routing = function_name(writers[0]) == FRAME_WRITER and len(received) > 1
-    routing = set(stages.keys[0 if is_routing else len(sources) :]).difference(received.values())
-    splits.exchanges.append(Exchange(len(sources), list(received.values()), routing))
     for key, partition, barrier in shuffle.readers:
         graph[key] = graph[key].substitute({store: received[partition], barrier: received[partition]})
 
@@ -121,7 +109,7 @@ class _Stages:
         self, graph: Graph, splits: Splits, token: str, split: Callable[..., Any], merge: Callable[..., Any]
     ) -> None:
         self._graph, self._splits, self._token, self._split, self._merge = graph, splits, token, split, merge
-        self.keys: list[Key] = []  # The tasks that were added, starting with those that split the sources.
+        self._numbers = itertools.count()
 
     def route(self, sources: Sequence[Any], partitions: Sequence[int]) -> Iterator[tuple[int, Key]]:
         """Add tasks that move the sources' data to the partitions. Yield each partition with its final task's key."""
@@ -146,8 +134,7 @@ class _Stages:
         return key
 
     def _add(self, name: str, function: Callable[..., Any], *arguments: Any) -> Key:
-        key = (f"shuffle-{name}-{self._token}", len(self.keys))
-        self.keys.append(key)
+        key = (f"shuffle-{name}-{self._token}", next(self._numbers))
         self._graph[key] = Task(key, function, *arguments)
         return key
 
