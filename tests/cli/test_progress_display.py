@@ -30,7 +30,7 @@ HEALTHY_REPORT = {"unplaceable": [], "held_back": False, "idle": "", "events": 5
 )
 def test_the_stall_reason_comes_from_the_status_report(report: dict[str, Any], message: str) -> None:
     assert hint({**HEALTHY_REPORT, **report}) == message
-    assert not hint({}), "an older coordinator sends none of these fields"
+    assert not hint({}), "the stored status of an ended job may lack these fields"
 
 
 class RecordingDisplay(ProgressDisplay):

@@ -134,7 +134,7 @@ class ClientInfo:
         labels: The labels by which tasks can ask for it.
         is_draining: Whether it is being drained.
         host: The name of its machine, or the host part of its address if it does not answer.
-        python: Its Python version, or `""` if it does not answer or runs release 0.2.
+        python: Its Python version, or `""` if it does not answer.
         is_alive: False if the client has died or left. In that case, only its id, address and slots are known.
     """
 
@@ -165,5 +165,5 @@ class ClientInfo:
 
     @classmethod
     def from_departed_row(cls, row: dict[str, Any]) -> ClientInfo:
-        address = row.get("address", "")  # Legacy: a leader of release 0.2 sends only a departed client's id.
-        return cls(row["client"], address, row.get("slots", 0), 0, 0, (), False, host_of(address), "", is_alive=False)
+        address = row["address"]
+        return cls(row["client"], address, row["slots"], 0, 0, (), False, host_of(address), "", is_alive=False)

@@ -45,7 +45,7 @@ from tasksprint.view.operations import (
     Withdraw,
     given_arguments,
 )
-from tasksprint.view.vocabulary import CALLER_GONE, Restart
+from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CallEnd as End
@@ -291,10 +291,7 @@ class CallerJob:
         return self._start_upload(piece, client, cache=piece.digest.hex())
 
     def upload_joined(self, whole: Piece, parts: Sequence[int]) -> int:
-        """Have a client join the uploads `parts` into `whole`, and return that task.
-
-        Legacy: a client of release 0.5 ignores the parts, and fetches the whole.
-        """
+        """Have a client join the uploads `parts` into `whole`, and return that task."""
         self._uploads.add_joined(self.next_task, whole, parts)
         task = self._start_upload(whole, "", prerequisites=[(part, "value") for part in parts])
         for part in parts:  # Their data stays here, because the cluster asks for it again if it loses the whole.
@@ -424,17 +421,11 @@ class CallerJob:
 
     def _explained(self, message: wire.CallsOpened | wire.CallsOver) -> str:
         """Return the error with which the job has ended, and the likely cause if the cluster has given up on us."""
-        is_abandoned = message.is_abandoned
-        if is_abandoned is None:  # Legacy: a leader of release 0.4 or earlier sends only the text.
-            is_abandoned = message.error.endswith(CALLER_GONE)
-        if not is_abandoned:
+        if not message.is_abandoned:
             return message.error
         grace_s = self._spec.grace_ms / 1000
         if self.outlasts_close:
-            return (
-                f"{message.error}: this process was out of contact for {grace_s:g} s (the grace time), or its "
-                "connection to a coordinator of release 0.5 or earlier was closed"
-            )
+            return f"{message.error}: this process was out of contact for {grace_s:g} s (the grace time)"
         return f"{message.error}: " + (
             "the tunnel to the cluster was closed or interrupted. An Executor with a `name` or `grace_s` survives that"
             if self._connection.tunnels

@@ -9,9 +9,7 @@ from tests.view.stage import ViewHarness, task
 from tasksprint.api.jobs.logs import departed_since
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.cli.jobs.status import missing_output
-from tasksprint.submitter.errors import ClusterError
 from tasksprint.view import status
-from tasksprint.wire import queries
 
 JOBS = [{"number": 1, "job": "id-1", "name": "quick"}, {"number": 7, "job": "id-7", "name": "long"}]
 OWN, OTHER, HIDDEN = ([{"job": job, "task": 1, "for_s": 26.5}] for job in (1, 7, 8))
@@ -60,13 +58,11 @@ def test_why_does_not_guess_about_a_client_that_did_not_answer():
     assert "running or queued" in found["why"] and "the client did not answer" in found["why"]
 
 
-def test_why_uses_the_sentence_of_a_leader_that_lacks_structured_explanations():
-    async def old_leader(query):
-        if isinstance(query, queries.Explain):
-            raise ClusterError("unknown status request")
-        return f"asked {queries.encode(query)}"
+def test_why_uses_the_sentence_of_an_archived_job():
+    async def archive(query):
+        return "the job is done"
 
-    assert complete(asyncio.run(query_explanation(old_leader, "job", 3)), 1, [], [])["why"] == "asked why:job:3"
+    assert complete(asyncio.run(query_explanation(archive, "job", 3)), 1, [], [])["why"] == "the job is done"
 
 
 def test_logs_names_the_clients_that_left_after_the_job_began():

@@ -16,7 +16,6 @@ from typing import Any
 from tasksprint.api.status import Row, add_client_activity, client_names, list_clients, printable_query
 from tasksprint.basics.units import counted, duration
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.wire import queries
 
 _WORD = re.compile(r"[\w-]+")
@@ -41,15 +40,8 @@ async def query_explanation(
     query: Callable[[queries.Query], Awaitable[Any]], job_id: str, task: int | None = None
 ) -> Row:
     """Return the coordinators' explanation of a task, or of the whole job if `task` is None."""
-    try:
-        answer = await query(queries.Explain(job_id, task or 0))
-    except ClusterUnavailable:
-        raise
-    except ClusterError:
-        # Legacy: a leader of release 0.2 does not know the `Explain` query, so send the older query, whose answer is a
-        # plain sentence. If the error had another cause, the older query raises it again.
-        answer = await query(queries.WhyJob(job_id) if task is None else queries.WhyTask(job_id, task))
-    if isinstance(answer, str):
+    answer = await query(queries.Explain(job_id, task or 0))
+    if isinstance(answer, str):  # The archive of ended jobs has only a sentence.
         return {"before": answer, "attempts": [], "after": "", "task": task or 0, "busy_clients": []}
     return dict(answer)
 

@@ -44,19 +44,15 @@ def actor_table(actors: list[dict[str, Any]], clients: list[dict[str, Any]]) -> 
             **row,
             "actor": row["name"] or f"{'stream' if row['stream'] else 'actor'} {row['actor']}",
             "client": names.get(row["client"], ""),
-            "recovery": row.get("recovery", "replay"),  # Legacy: a leader of release 0.3 does not say.
         }
         for row in actors
     ]
 
 
 def dead_table(departed: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return the rows for the clients that died or left most recently.
-
-    Legacy: a leader of release 0.2 sends no address or slot count for these clients, so "?" is shown instead.
-    """
+    """Return the rows for the clients that died or left most recently."""
     return [
-        {"address": "?", "slots": "?", **row, "last heartbeat": f"{duration(row['silent_ms'] / 1000)} ago"}
+        {**row, "last heartbeat": f"{duration(row['silent_ms'] / 1000)} ago"}
         for row in sorted(departed, key=lambda row: row["silent_ms"])[:ENDED_SHOWN]
     ]
 
@@ -95,7 +91,7 @@ def client_notes(clients: list[dict[str, Any]]) -> list[str]:
             what = f"no task of job {pause['job']}" if pause["job"] else "no task"
             notes.append(f"client {name} gets {what} for {pause['for_ms'] / 1000:g} s: {pause['error']}")
         paused = {pause["job"] for pause in row["paused"]}
-        lacks = (it for it in row.get("lacks", ()) if it["job"] not in paused)  # Legacy: this is new in 0.6.
+        lacks = (it for it in row["lacks"] if it["job"] not in paused)
         notes += (f"client {name} is left out of tasks of job {lack['job']}: {lack['error']}" for lack in lacks)
     if any(row["unreached"] for row in clients):
         notes.append("if others cannot reach a client, for example behind NAT, start it with --advertise HOST:PORT")
