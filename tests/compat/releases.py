@@ -11,7 +11,6 @@ import subprocess
 import sys
 import sysconfig
 import tarfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -118,20 +117,6 @@ class Installation(contextlib.ExitStack):
 
     def log(self, name: str) -> str:
         return self.printed[name].with_suffix(".err").read_text()
-
-
-@contextlib.contextmanager
-def mixed_cluster(version: str, folder: Path) -> Iterator[tuple[Installation, str]]:
-    """Start a release's coordinator, its client with the label "old", and a current client with the label "new".
-
-    Yield the current installation and the cluster's address.
-    """
-    with Installation(folder, checkout(version, folder / "release")) as old, Installation(folder) as new:
-        old.start_coordinator(*LONG_TIMEOUT)
-        address = old.environment["TASKSPRINT_COORDINATORS"]
-        for name, release in (("old", old), ("new", new)):
-            release.start(name, "client", "--coordinators", address, "--slots", 1, "--labels", name, "--data-dir", name)
-        yield new, address
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.toy_packages import install, publish
 
 from tasksprint.executor.caller_code import archives
-from tasksprint.executor.caller_code.requirements import NEEDS_RELEASE, Requirements
+from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.packages import plan as plans
 
 LOCK = """
@@ -48,7 +48,6 @@ def test_a_file_is_read_with_the_files_that_it_names(argument):
     plan = plan_of(argument)
     assert plan.lines == ["-i https://index.invalid", "a==1  --hash=sha256:12", "b"] and plan.constraints == ["c<2"]
     assert [(it.name, it.parts, it.rest) for it in plan.files] == [(wheel.name, (wheel.read_bytes(),), "[fast]")]
-    assert Requirements(argument).legacy_list(plan) == [NEEDS_RELEASE]
     assert plans.among([plan.as_setting()], ()) == plan
 
 
@@ -84,10 +83,10 @@ def test_a_missing_file_is_not_taken_for_a_package(argument):
         Requirements(argument)
 
 
-def test_a_list_means_what_it_meant_to_earlier_releases_and_their_cache_keys():
+def test_a_list_is_part_of_a_cache_key_as_it_is():
     entries = ["discord.py", "environment", "b>1 ; os_name == 'posix'", str(publish(Path(), "own", "1"))]
     requirements = Requirements(entries)
-    assert requirements.identity == requirements.legacy_list(plan_of(entries)) == entries
+    assert requirements.identity == entries
     assert plan_of(entries).lines == entries[:3]
     assert Requirements("environment").identity == Requirements([]).identity == []
 

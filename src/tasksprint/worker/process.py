@@ -229,8 +229,7 @@ class Worker:
             from concurrent.futures.process import BrokenProcessPool
 
             failure = BrokenProcessPool(f"{failed} on {os.uname().nodename}: {type(error).__name__}: {error}")
-            # Mark the exception, so that the caller turns it into `CallFailed`. Legacy: that class is not raised here,
-            # because a caller of release 0.2 could not unpickle it.
+            # Mark the exception, so that the caller turns it into `CallFailed`, which belongs to the Executor.
             vars(failure)[exceptions.FAILS_ONE_CALL] = True
             raise failure from error
         finally:

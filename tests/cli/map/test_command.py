@@ -17,7 +17,6 @@ import psutil
 import pytest
 from tests.waiting import TIMEOUT_S, wait_until
 
-from tasksprint.apps.commands.request import Request
 from tasksprint.apps.commands.spawn import Spawner, Streams
 from tasksprint.cli.commands import run_program
 from tasksprint.submitter.login import write_login
@@ -157,11 +156,6 @@ def test_after_a_login_a_local_run_prints_a_notice():
     done = run("echo", ":::", "a")
     assert done.stdout == b"a\n" and b"on this machine" in done.stderr and b"--coordinators login" in done.stderr
     assert run("--local", "echo", ":::").stderr == b""
-
-
-def test_requests_of_earlier_releases_are_understood():
-    assert Request.from_json(["ls", "a b", {"hex": "e9"}]) == Request("ls 'a b' '\udce9'", needs_shell=False)
-    assert Request.from_json("a | b") == Request.from_json({"hex": b"a | b".hex()}) == Request("a | b")
 
 
 # --- running commands ------------------------------------------------------------------------------------------

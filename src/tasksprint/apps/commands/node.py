@@ -79,10 +79,7 @@ class Commands(Node):
                 empty = empty_folders(folder)
                 ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
                 _check_disk(folder)
-                # Report new empty directories, except to a `tasksprint map` older than 0.3.0, which does not expect
-                # them. Such a sender leaves `number` at 0.
-                if request.number:
-                    written += [[index, encode_name(name), False, ""] for name in empty_folders(folder) - empty]
+                written += [[index, encode_name(name), False, ""] for name in empty_folders(folder) - empty]
                 for name, executable in list(written_files(folder, states)):
                     key = f"file {len(pieces)}"  # The file's real name may not be valid as a key in the protocol.
                     os.rename(os.path.join(folder, name), self.folder / key)
@@ -116,8 +113,7 @@ class Commands(Node):
 def _prepared(spawner: Spawner, request: Request, folder: str) -> Command:
     """Set the directory and the variables for a command, and return what the spawner must run."""
     os.chdir(folder)
-    if request.number:
-        spawner.environment.update(PARALLEL_SEQ=str(request.number), PARALLEL_JOBSLOT=str(request.slot))
+    spawner.environment.update(PARALLEL_SEQ=str(request.number), PARALLEL_JOBSLOT=str(request.slot))
     return request.line if request.needs_shell else split(request.line)
 
 

@@ -1,14 +1,12 @@
 """The JSON encoding of a command that is sent to a node.
 
 Command lines and file names are bytes, which need not be UTF-8, so they may be sent as `{"hex": ...}`. A request is
-such an object with further keys. A node older than 0.3.0 ignores those keys and still runs the command. A `tasksprint
-map` older than 0.3.0 sends a string or a list of words, which `Request.from_json` also accepts.
+such an object with further keys.
 """
 
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -18,8 +16,7 @@ class Request(NamedTuple):
 
     line: str
     needs_shell: bool = True
-    # The command's sequence number, starting at 1. A `tasksprint map` older than 0.3.0 leaves it at 0.
-    number: int = 0
+    number: int = 0  # The command's sequence number, starting at 1.
     slot: int = 0
     folders: Sequence[str] = ()  # Directories to create before the command starts on a cluster.
     # Directories to create for every command of the task. Only the task's first request lists them.
@@ -38,10 +35,6 @@ class Request(NamedTuple):
 
     @classmethod
     def from_json(cls, value: Any) -> Request:
-        if isinstance(value, list):
-            return cls(shlex.join(map(decode_name, value)), needs_shell=False)
-        if isinstance(value, str) or "number" not in value:
-            return cls(decode_name(value))
         folders, common = ([*map(decode_name, value[key])] for key in ("folders", "common_folders"))
         return cls(decode_name(value), value["needs_shell"], value["number"], value["slot"], folders, common)
 

@@ -50,7 +50,7 @@ class _Columns:
         return unique_names([*map(str, self.names), *numbered] or self.spare)
 
     def packed(self) -> bytes:
-        # Release 0.5 reads only the first value.
+        # Legacy: the stored results of release 0.5 have only the first value.
         return pack([list(self.names), self.keys, self.values]) + (pack(self.spare) if self.spare else b"")
 
     def add_packed(self, data: bytes) -> _Columns:

@@ -86,9 +86,7 @@ def _save(outcome: Outcome, app: App | None, target: Path | str) -> str:
     if published := published_to(outcome, app):
         return f", {counted(published['count'], 'file')} in {plain(published['url'])}"
     if isinstance(target, str):
-        raise Failure(
-            f"the job has not written to {target}: that needs --output at submission, and release 0.4 or later"
-        )
+        raise Failure(f"the job has not written to {target}: that needs --output at submission")
     if not has_output_folder(outcome, app):
         if (target / MARKER).exists():
             click.echo(f"warning: the job has no output files, so {target} still has those of an earlier job", err=True)

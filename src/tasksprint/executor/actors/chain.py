@@ -643,8 +643,7 @@ class ActorChain(Resident):
         schedule, states = self._schedule, self._states
         times, held_answers = times or json.loads(end.values["took_s"]), schedule.holds_answers
         is_logged = end.values.get("saved") == b'"logged"'
-        # A node of release 0.4 does not report the time of its calls, and saves only in a step of its own.
-        schedule.may_join = is_logged and "calls" in times and "doubt" not in end.values
+        schedule.may_join = is_logged and "doubt" not in end.values
         took_s, problem = times[steps.SAVE_TIME], json.loads(end.values.get("unsaved", b'""'))
         is_suspended = "unfinished" in end.values
         states.problem = "" if is_suspended else problem

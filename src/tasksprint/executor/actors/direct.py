@@ -58,7 +58,7 @@ class DirectCalls:
         self._timer: asyncio.TimerHandle | None = None
 
     def on_step(self, step: SentStep, end: End) -> None:
-        """Take note of a step that has ended. A node of release 0.5 offers no token."""
+        """Take note of a step that has ended."""
         if step.op == steps.SAVE and end.state == "done":
             return
         is_alone = len(step.calls) == 1 and all(each.op == steps.SAVE for each in self._actor.flight)

@@ -3,8 +3,8 @@
 `worker.actors.mailbox` is the other side. The script does not know where a call runs, so once a handle has been
 pickled, it keeps one request for letters open at every client, and sends at most one with answers.
 
-A task on that client takes the place of a request if the client runs release 0.4 or cannot be reached, if the files are
-large, or if the exchange must come after everything that is in the log.
+A task on that client takes the place of a request if the client cannot be reached, if the files are large, or if the
+exchange must come after everything that is in the log.
 """
 
 from __future__ import annotations

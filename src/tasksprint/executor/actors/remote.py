@@ -30,7 +30,7 @@ from tasksprint.worker.pickling import by_value, given, unpickling
 
 # A call gives up if the script collects no letters from its machine for the script's `grace_s`, and at least this long.
 SILENCE_S = 60.0
-GRACE = "grace_s"  # The file in which the script leaves that option among the letters. Release 0.4 left none.
+GRACE = "grace_s"  # The file in which the script leaves that option among the letters.
 GRACE_S = 600.0  # The default of that option.
 WAITING_S = 0.5  # A call that has waited this long for an answer tells the script, which looks for a cycle.
 NO_SCRIPT = "the script that passed this actor's handle has exited, or cannot reach this machine"
@@ -53,16 +53,15 @@ class Letter(NamedTuple):
     digest: bytes = b""  # Equal arguments may have different pickles, but have the same digest.
     arguments: bytes = b""  # For END, the positions of the calls whose futures the sender has not read.
     origin: int = 0  # The seed of the task's own call, which differs from `sender` in a nested call.
-    run: int = 0  # A number for each run of that call. Release 0.5 sends neither.
+    run: int = 0  # A number for each run of that call.
 
     def to_bytes(self) -> bytes:
-        """Return two pickles, of which a script of release 0.5 reads only the first."""
-        return pickle.dumps(self[:-2]) + pickle.dumps(self[-2:])
+        return pickle.dumps(tuple(self))
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Letter:
         stream = io.BytesIO(data)
-        fields = pickle.load(stream)
+        fields = pickle.load(stream)  # A worker of release 0.6 sends the last two in a second pickle.
         return cls(*fields, *(pickle.load(stream) if stream.tell() < len(data) else ()))
 
 

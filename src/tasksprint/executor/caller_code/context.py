@@ -30,7 +30,7 @@ from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement, later_variables, settings, working_directory
-from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters, understood
+from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
 from tasksprint.worker.caller_code.user_code import Archive
@@ -186,37 +186,35 @@ class Contexts:
         if is_local and (measured := coverage_measurement.settings()):
             calls.append((coverage_measurement.__name__, "start", (measured,), {}))
         changed = self._first_environment.items() ^ os.environ.items() if is_local else ()
-        requirements, plan = self._packages()
         return Setup(
             caller=self.caller,
             environment={name: os.getenv(name) for name, _ in changed} | preparation.environment,
-            requirements=requirements,
+            requirements=(),
             initializer=self.initializer and (self.initializer[0].blob, self.initializer[1].blob),
             main=main_module.attributes(),
             argv=list(sys.argv),
             calls_per_process=preparation.calls_per_process,
             warning_filters=describe_filters() if inherits else None,
-            process_settings=[*calls, *plan],
+            process_settings=[*calls, *self._packages()],
             folder=os.getcwd() if is_local else "",
             **(_loggers() if self.state.sends_loggers and (is_local or variables) else {}),
         )
 
-    def _packages(self) -> tuple[Any, list[Any]]:
-        """Return what is unpickled as `Setup.requirements`, and as the settings that hold the plan for packages."""
+    def _packages(self) -> list[Any]:
+        """Return what is unpickled as the settings that hold the plan for packages."""
         requirements, owner = self._preparation.requirements, self._owner
         if owner.is_local and (requirements.is_environment or not requirements):  # The workers have the script's path.
-            return [], []
+            return []
         plan = requirements.plan(self._store)
         parts = {part for each in plan.files for part in each.parts}
         self._of_packages = {it.number: it for each in self._uploads.values() for it in each if it.number in parts}
-        legacy, text = requirements.legacy_list(plan), " ".join([*plan.lines, *plan.constraints])
+        text = " ".join([*plan.lines, *plan.constraints])
         if plan.censored(text) == text:
-            return legacy, [plan.as_setting()]
+            return [plan.as_setting()]
         # A password must not enter the log, which gets only the digest of an upload.
-        hidden = owner.give(plain((legacy, plan.as_setting(), secrets.token_bytes())))
+        hidden = owner.give(plain((plan.as_setting(), secrets.token_bytes())))
         self._of_packages[hidden.number] = hidden
-        content = Call(uploaded, hidden.number)
-        return Call(operator.getitem, content, 0), [Call(operator.getitem, content, 1)]
+        return [Call(operator.getitem, Call(uploaded, hidden.number), 0)]
 
     def _send(self, setup: Setup) -> SentContext:
         owner, modules, (path, authkey) = self._owner, self._modules, self._local
@@ -227,7 +225,7 @@ class Contexts:
             has_loggers=bool(setup.loggers),
         )
         path = [os.path.abspath(entry) for entry in path if isinstance(entry, str)]
-        context = Call(understood, Context(setup, path, modules.pinned, packed, authkey, state))
+        context = Context(setup, path, modules.pinned, packed, authkey, state)
         has_outputs = self._outputs is not None
         made = plain(context if self._outputs is None else WithOutputs(context, self._outputs.plan))
         parts = {*chunks, *(part for archive in packed for part in archive.parts)}

@@ -15,13 +15,10 @@ if TYPE_CHECKING:
     from tasksprint.executor.caller_code.requirement_files import Lines
 
 ENVIRONMENT = "environment"
-# Legacy: a worker before 0.6 passes this to its installer, whose error then quotes it.
-NEEDS_RELEASE = "(these requirements need TaskSprint 0.6 or later)"
 Argument = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
-# Legacy: a node before 0.6 lacks the function, and runs the job with the packages that it has.
 JOB_SOURCE = """
-import tasksprint.worker.caller_code.requirements as _requirements
-getattr(_requirements, "provide_for_job", id)({fields!r})
+from tasksprint.worker.caller_code.requirements import provide_for_job as _provide_for_job
+_provide_for_job({fields!r})
 """
 
 
@@ -32,7 +29,7 @@ class Requirements:
         self.is_environment = isinstance(argument, str) and argument == ENVIRONMENT
         self.identity: list[str] = []  # Its part of a cache key. The script's own versions have never been part of one.
         self._read: Lines | None = None
-        self._is_plain = True  # Whether the argument is a list of requirements, as releases before 0.6 accepted.
+        self._is_plain = True  # Whether the argument is a plain list of requirements, which is its own identity.
         if isinstance(argument, str | os.PathLike):
             if not self.is_environment:
                 self._add([os.fspath(argument)], is_file=True)
@@ -81,13 +78,6 @@ class Requirements:
         files = [_sent(path.name, path.read_bytes(), store)._replace(rest=rest) for path, rest in small]
         shared = [f"{path.absolute()}{rest}" for path, rest in large]
         return Plan(versions, [*read.lines, *shared], read.constraints, files, "", read.secrets)
-
-    def legacy_list(self, plan: Plan) -> list[str]:
-        """Return what a worker before 0.6 installs. It takes neither options nor files."""
-        if self._is_plain and not self.is_environment:
-            return self.identity
-        has_options = any(line.startswith("-") or " --" in line for line in plan.lines)
-        return [NEEDS_RELEASE] if has_options or plan.files or plan.constraints else list(plan.lines)
 
     def job_source(self) -> str:
         """Return the Python source that gives the nodes of a MapReduce job the script's environment, if required."""

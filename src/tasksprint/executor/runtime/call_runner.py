@@ -34,7 +34,7 @@ FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a re
 MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
 NOT_CACHED = (
     "the result of %s (%s bytes) is not cached, so the same call will be computed again. Its client has no room for it "
-    "(see `tasksprint client --cache` and TASKSPRINT_CACHE), or the cluster has a release before 0.4"
+    "(see `tasksprint client --cache` and TASKSPRINT_CACHE)"
 )
 _logger = logging.getLogger("concurrent.futures")
 

@@ -1,7 +1,4 @@
-"""Pickles an actor's object together with the globals that it has changed, where a copy can stand for them.
-
-The pickle uses only functions of the standard library, so that a node of an earlier release can load it.
-"""
+"""Pickles an actor's object together with the globals that it has changed, where a copy can stand for them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Pickles the read-only arrays that an actor has got from `Executor.put`.
 
 An array of the data that the script keeps for the actor (`given.kept`) is saved as a reference, and others as copies.
-The pickles use only functions that a node of release 0.5 has too.
 """
 
 from __future__ import annotations

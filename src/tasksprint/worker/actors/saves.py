@@ -102,7 +102,7 @@ class Saver:
             doubt = doubt or "the random generators of the GPUs are not saved"
         watched = () if gaps or verdict.differing is None else outline.watched - self._dropped
         digests = _DIGESTS_MARK + json.dumps(outline.digests(watched)).encode() if watched else b""
-        seeded = [users_seeds.states()] if users_seeds.modules else []  # Release 0.4 can load a state without this.
+        seeded = [users_seeds.states()] if users_seeds.modules else []
         if not (state.has_references or outside.imported or of_torch or settings or digests or seeded):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]

@@ -53,7 +53,7 @@ class Step(TypedDict, total=False):
     overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
     may_suspend: bool  # For CHANGE, whether an `async` call that waits for a later call may outlast the step.
     cancels: list[int]  # For CHANGE, the seeds of the suspended calls to cancel.
-    saves: bool  # For CHANGE, whether to save the object too if it fits into the log. Release 0.4 ignores this.
+    saves: bool  # For CHANGE, whether to save the object too if it fits into the log.
     direct: bool  # Whether this is no task, but a call that the script has sent straight to the node.
     if_small: bool  # For SAVE, whether to give up unless the state fits into the log,
     if_cheap: bool  # or else is within `cheap_bytes`.

@@ -23,7 +23,7 @@ class Setup(NamedTuple):
     caller: str  # The ID of this Executor, which distinguishes it from others that resume the same named job.
     # The environment variables to set in the worker. A value of None removes the variable.
     environment: Mapping[str, str | None]
-    requirements: Sequence[str]
+    requirements: Sequence[str]  # Legacy: calls that were stored before release 0.6 have this instead of a plan.
     # Two pickles: the Executor's initializer with its arguments, and the globals of the caller's script that they need.
     initializer: tuple[Blob, Blob] | None
     # The attributes to set on the worker's `__main__` module, copied from the caller's script.
@@ -48,12 +48,12 @@ class Context(NamedTuple):
     modules: Mapping[str, Module]
     archives: Sequence[Archive]
     authkey: bytes = b""  # The key that proxies of a `multiprocessing.Manager` authenticate with.
-    # The script's state, from a `StateSender`. Its type selects the `StateReceiver`. Release 0.3 sends none.
+    # The script's state, from a `StateSender`. Its type selects the `StateReceiver`. Calls of 0.3 have none.
     imports: object = None
 
 
 def understood(context: Any) -> Any:
-    """Return the context. Its pickle calls this, so a node of release 0.3 cannot load it, and passes the call on."""
+    """Legacy: the pickle of a context of releases 0.4 to 0.6 calls this."""
     return context
 
 

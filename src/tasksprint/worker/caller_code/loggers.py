@@ -14,8 +14,7 @@ from typing import Any
 
 from tasksprint.worker.settings import named_loggers
 
-# This is added to the level of a disabled logger. A worker of release 0.4 then drops its records too.
-DISABLED = 1 << 30
+DISABLED = 1 << 30  # This is added to the level of a disabled logger.
 
 
 class ScriptLoggers:

@@ -42,7 +42,7 @@ class Module(NamedTuple):
     code: bytes  # The marshalled code object.
     # Identifies the version of the module's code. It is empty until the module changes during the life of the Executor.
     version: str
-    constants: dict[str, bytes]  # The marshalled values of changed constants. Only release 0.3 sends any.
+    constants: dict[str, bytes]  # Legacy: the marshalled values of changed constants, in calls of release 0.3.
 
 
 class Archive(NamedTuple):

@@ -17,7 +17,7 @@ class Plan(NamedTuple):
 
 
 class WithOutputs(NamedTuple):
-    """Takes the place of a `Context`. A node of an earlier release cannot load it, and passes the call on."""
+    """Takes the place of a `Context` if the Executor has `outputs=`."""
 
     context: Any
     plan: Plan

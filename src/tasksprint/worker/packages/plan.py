@@ -40,7 +40,7 @@ class Plan(NamedTuple):
         return bool(self.lines or self.files)
 
     def as_setting(self) -> ProcessSetting:
-        """Return the plan as built-in types, in a form that workers before 0.6 skip because they lack this module."""
+        """Return the plan as one of a context's process settings, made of built-in types."""
         return __name__, "of_fields", (), self._asdict() | {"files": list(map(tuple, self.files))}
 
     def censored(self, text: str) -> str:
@@ -61,5 +61,5 @@ def of_fields(**fields: Any) -> Plan:
 
 
 def among(settings: Sequence[ProcessSetting], requirements: Sequence[str]) -> Plan:
-    """Return the plan in a script's settings. Legacy: a script before 0.6 sends only its requirements."""
+    """Return the plan in a script's settings. Legacy: calls stored before 0.6 have only their requirements."""
     return next((of_fields(**fields) for module, *_, fields in settings if module == __name__), Plan({}, requirements))

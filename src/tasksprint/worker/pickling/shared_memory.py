@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.pickling import blobs, layout, notices
 
-WATCHED = -2  # Among the parts of a global, the key of the copies to watch. A worker of release 0.4 ignores it.
+WATCHED = -2  # Among the parts of a global, the key of the copies to watch.
 # The modules whose objects can be pickled only while a child process is being started.
 _MODULES = {f"multiprocessing.{name}" for name in ("connection", "heap", "queues", "sharedctypes", "synchronize")}
 COMPARED_MAP_BYTES = 64 << 20

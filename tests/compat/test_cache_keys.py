@@ -1,6 +1,7 @@
-"""Cached calls with a class method, which release 0.5 began to pickle by name, find the entries of all releases."""
+"""Cached calls find the entries of releases that pickled a class method or packed `files=` in another way."""
 
 import py_compile
+import random
 
 import pytest
 from tests.compat.releases import Installation, checkout
@@ -34,14 +35,30 @@ for settings in {}, {"environment": {"MODE": "fast"}}:
         calls += cached.submit(tools.run, fractions.Fraction.from_float), cached.submit(tools.run, calls[0])
         print(*(call.result() for call in calls))
 """
+WITH_FILES = """
+import os
+from tasksprint import Executor
+
+with Executor(1, folder="data", files=["input"]) as ex:
+    print(ex.options(cache="v1").submit(os.urandom, 8).result())
+"""
 
 
 @pytest.mark.warns
 @pytest.mark.parametrize("version", ["0.4", *(pytest.param(each, marks=pytest.mark.slow) for each in ("0.3", "0.5"))])
-def test_no_call_is_computed_again(version, tmp_path):
+def test_no_call_of_a_class_method_is_computed_again(version, tmp_path):
     (tmp_path / "tools.py").write_text(TOOLS)
     py_compile.compile(tmp_path / "tools.py")  # The old keys differ between compiled and cached bytecode.
     (tmp_path / "script.py").write_text(SCRIPT)
     for run, release in ("stored", checkout(version, tmp_path / "release")), ("again", None):
         (tmp_path / "run").write_text(run)
         assert Installation(tmp_path, release).python("script.py").stdout.split() == ["stored"] * 12
+
+
+@pytest.mark.slow
+@pytest.mark.warns
+def test_no_call_with_files_is_computed_again(tmp_path):
+    (tmp_path / "input").write_text(random.Random(0).randbytes(10 << 20).hex())
+    (tmp_path / "script.py").write_text(WITH_FILES)
+    stored = Installation(tmp_path, checkout("0.5", tmp_path / "release")).python("script.py").stdout
+    assert Installation(tmp_path).python("script.py").stdout == stored
