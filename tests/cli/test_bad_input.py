@@ -103,7 +103,7 @@ def as_nobody() -> Iterator[None]:
         ('run --scheduler x --node y --files ""', "an empty name"),
         ('run "" --scheduler x --node y', "'' is not name=value"),
         ('run roots x --box 0 1 --plot ""', "an empty name"),
-        ('client --coordinators a:1 --folder ""', "an empty name"),
+        ('client --coordinators a:1 --data-dir ""', "an empty name"),
         ("run --scheduler x", "must be given together"),
         ("run --scheduler ' --node y", "cannot be parsed"),
         ("run program.py --nonsense", "--nonsense"),
@@ -342,7 +342,7 @@ def test_a_client_that_cannot_connect_logs_why_it_is_waiting(tmp_path: Path) -> 
     (tmp_path / "secret").touch(mode=0o600)
     (tmp_path / "secret").write_bytes(SECRET)
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    words = ["client", "--coordinators", address, "--folder", "client", "--secret-file", "secret"]
+    words = ["client", "--coordinators", address, "--data-dir", "client", "--secret-file", "secret"]
     with subprocess.Popen([*TASKSPRINT, *words], cwd=tmp_path, stderr=subprocess.PIPE, text=True) as client:
         try:
             assert client.stderr is not None

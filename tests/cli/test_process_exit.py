@@ -93,7 +93,7 @@ def test_a_daemon_logs_the_traceback_and_exits_when_an_effect_fails(daemon: str,
     words = ["--secret-file", "secret"]
     if daemon == "client":
         owner = "tasksprint.client.agent.Agent._do_dial"
-        words += ["--coordinators", "127.0.0.1:9", "--folder", "here"]
+        words += ["--coordinators", "127.0.0.1:9", "--data-dir", "here"]
     else:
         owner = "tasksprint.coordinator.shell.server.CoordinatorServer._append_writes"
         words += ["--id", "1", "--data-dir", "here", "--peers", f"1=127.0.0.1:{free_ports(1)[0]}"]

@@ -15,5 +15,5 @@ def listed_cluster(tmp_path_factory):
             cluster.launch(f"coordinator-{number}", "coordinator", "--id", str(number), "--peers", cluster.peers)
         for name in cluster.processes:
             cluster.ready(name)
-        cluster.start("first", "client", "--folder", "../first", "--slots", "2")
+        cluster.start("first", "client", "--data-dir", "../first", "--slots", "2")
         yield cluster

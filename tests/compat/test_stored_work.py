@@ -1,6 +1,6 @@
-"""Named actors and unfinished Dask calls of every release continue today.
+"""Named actors, unfinished Dask calls and other work of earlier releases continue today.
 
-Their pickles depend on the versions of Python and Dask. So they are not golden files: the release writes them here.
+Pickles depend on the versions of Python and Dask. So these are not golden files: the release writes its data here.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ import json
 import shutil
 
 import pytest
-from tests.compat.releases import PREVIOUS, PROGRAMS, RELEASES, Installation, checkout
+from tests.compat.releases import PREVIOUS, PROGRAMS, RELEASES, Installation, checkout, kill
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.warns
 
@@ -49,3 +50,33 @@ def test_unfinished_calls_of_a_dask_graph_run(graph, old, new, tmp_path):
     old.python("graphs.py", graph)
     assert json.loads(new.python("graphs.py").stdout) == []
     assert set((tmp_path / "passed").read_text().split()) == {"7"}
+
+
+TWO_MAPS = """
+import os, pathlib, time
+
+def map(line):
+    if os.environ["TASKSPRINT_TEST_RELEASE"] != "now":
+        pathlib.Path(os.environ["HOME"], "waiting").touch()
+        time.sleep(3600)
+    yield line, map_table(line)
+
+def map_table(line):
+    return len(line)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", ["0.6"])
+def test_a_job_with_map_and_map_table_is_resumed_but_not_submitted_again(old, new, tmp_path):
+    (tmp_path / "job.py").write_text(TWO_MAPS)
+    (tmp_path / "input").write_text("word\n")
+    words = ["run", "mapreduce", "job.py", "input", "--data-dir", "run", "--output", "out"]
+    with old:
+        process = old.launch("run", *words)
+        wait_until((tmp_path / "waiting").exists, "the map task is running")
+        kill(process)
+    assert "resuming job" in new.run(*words).stderr
+    assert [path.read_text() for path in tmp_path.glob("out/part-*")] == ["word\t4\n"]
+    refused = new.run(*words, check=False)
+    assert (refused.returncode, "defines both map and map_table" in refused.stderr) == (2, True)

@@ -40,9 +40,8 @@ def stacked(*options: Decorator) -> Decorator:
 
 
 def folder_option(text: str) -> Decorator:
-    """Return a decorator that adds a daemon's `--data-dir` option, and its hidden alias `--folder`."""
-    alias = click.option("--folder", "data_dir", type=PathArgument(file_okay=False), hidden=True)
-    return stacked(alias, click.option("--data-dir", type=PathArgument(file_okay=False), help=text))
+    """Return a decorator that adds a daemon's `--data-dir` option."""
+    return click.option("--data-dir", type=PathArgument(file_okay=False), help=text)
 
 
 secret_option = click.option(

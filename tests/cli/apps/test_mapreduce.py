@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tasksprint import InvalidJob
 from tasksprint.cli.apps.mapreduce import parse_mapreduce_job
 from tasksprint.storage.programs import read_packed
 
@@ -44,5 +45,12 @@ def test_greps_pattern_is_text_and_a_users_setting_is_json(tmp_path: Path, text:
     for job, wanted in (("grep", text), (str(tmp_path / "job.py"), json.loads(text))):
         spec = parse_mapreduce_job((job, __file__), (f"pattern={text}",), Path(), DEFAULTS).spec
         assert json.loads(json.loads(spec.args)["job"]["options"]) == {"pattern": wanted}
-    spec = parse_mapreduce_job(("grep", __file__), (f"pattern={text}",), Path(), {**DEFAULTS, "set_as_json": True}).spec
-    assert json.loads(json.loads(spec.args)["job"]["options"]) == {"pattern": json.loads(text)}
+
+
+def test_a_second_map_function_for_tables_is_refused_but_a_constant_of_that_name_is_not(tmp_path: Path) -> None:
+    job = tmp_path / "job.py"
+    job.write_text("def map(line): ...\ndef map_table(table): ...\n")
+    with pytest.raises(InvalidJob, match="defines both map and map_table"):
+        packed(str(job), __file__)
+    job.write_text("def map(line): ...\nmap_table = {}\n")
+    assert packed(str(job), __file__) == ["job.py"]

@@ -155,7 +155,7 @@ def test_a_foreign_server_in_the_address_list_does_not_block_access_to_the_clust
         done = subprocess.run([*TASKSPRINT, "status", *words], capture_output=True, text=True, timeout=LIMIT_S)
         assert done.returncode == 0, done.stderr
         client = subprocess.Popen(
-            [*TASKSPRINT, "client", "--folder", str(tmp_path / "client"), "--log-level", "warning", *words],
+            [*TASKSPRINT, "client", "--data-dir", str(tmp_path / "client"), "--log-level", "warning", *words],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -226,7 +226,7 @@ def test_a_data_directory_of_another_cluster_or_id_is_rejected(tmp_path: Path) -
 
 @pytest.mark.integration
 def test_a_client_reports_paths_that_it_cannot_write(lone: SingleCoordinator, tmp_path: Path) -> None:
-    for words in (["--folder", "/proc/x"], ["--trace", "missing/trace"]):
+    for words in (["--data-dir", "/proc/x"], ["--trace", "missing/trace"]):
         output = failure("client", *lone.client_words(), *words, code=1, folder=tmp_path)
         assert words[1] in output
 

@@ -41,7 +41,7 @@ def start_client(cluster: TokenCluster, name: str) -> tuple[subprocess.Popen[str
 
     The directory is passed as a relative path, as users often do.
     """
-    process = cluster.spawn("client", "--folder", os.path.join("..", name), "--slots", "2")
+    process = cluster.spawn("client", "--data-dir", os.path.join("..", name), "--slots", "2")
     return process, str(ready(process)["client"])
 
 
@@ -83,7 +83,7 @@ def test_input_files_are_sent_to_clients_that_cannot_see_them(cluster: TokenClus
     if subprocess.run([*hidden, "true"], capture_output=True, check=False).returncode:
         pytest.skip("mount namespaces are not available, so no directory can be hidden")
     path = jobs.text(laptop / "text", 60_000)
-    process = cluster.spawn("client", "--folder", "../far", "--slots", "2", before=hidden)
+    process = cluster.spawn("client", "--data-dir", "../far", "--slots", "2", before=hidden)
     ready(process)
     try:
         done = cluster.run("submit", "wordcount", str(path), "--output", "brought", "split_bytes=10000")
@@ -240,7 +240,7 @@ def test_a_client_joins_gets_work_and_hands_it_back(cluster: TokenCluster, gate:
     again, same = start_client(cluster, "second")
     assert same == name, "the client must keep the ID stored in its data directory"
     wait_until(lambda: name in client_ids(cluster), "the client did not register again")
-    duplicate = cluster.spawn("client", "--folder", str(cluster.folder / "second"))
+    duplicate = cluster.spawn("client", "--data-dir", str(cluster.folder / "second"))
     _, stderr = duplicate.communicate(timeout=TIMEOUT_S)
     assert duplicate.returncode == 1 and "in use" in stderr and len(stderr.splitlines()) == 1
     again.send_signal(signal.SIGTERM)

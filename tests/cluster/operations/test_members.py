@@ -49,7 +49,7 @@ def finish_and_check(cluster: TokenCluster, job_id: str, gate: str) -> None:
 def test_a_cluster_grows_shrinks_restarts_and_is_restored_from_a_backup(cluster: TokenCluster) -> None:
     token = cluster.coordinator("a")
     (cluster.folder / "token").write_text(token)
-    cluster.start("client", "client", "--join", "token", "--folder", "client", "--slots", "1")
+    cluster.start("client", "client", "--join", "token", "--data-dir", "client", "--slots", "1")
     job_id = submit_job(cluster, "gate")
     cluster.coordinator("b", "--join", token)
     assert not cluster.members()["b"]["votes"], (
@@ -94,7 +94,7 @@ def restart_all(cluster: TokenCluster) -> None:
     for name in ("c", "d"):
         cluster.coordinator(name)
     # The client reports ready only after it has registered.
-    cluster.start("client", "client", "--folder", "client", "--slots", "1")
+    cluster.start("client", "client", "--data-dir", "client", "--slots", "1")
     assert set(cluster.members()) == {"c", "d"}
 
 
@@ -106,7 +106,7 @@ def restore_from_backup(cluster: TokenCluster) -> None:
     (cluster.folder / "home" / "login.json").unlink()
     start = cluster.command("restore", "saved", "new", "--name", "a").split()
     token = cluster.start("new", *start[1:])
-    cluster.start("other client", "client", "--join", token, "--folder", "other", "--slots", "1")
+    cluster.start("other client", "client", "--join", token, "--data-dir", "other", "--slots", "1")
     finish_and_check(cluster, job_id, "other gate")
 
 

@@ -53,6 +53,7 @@ class JobDefinition:
     spec: JobSpec
     program: bytes = b""  # The packed files of the scheduler and the node.
     app: App | None = None  # The bundled app that the job runs, if any.
+    refusal: str = ""  # Why `run` may resume this job, but must not submit it as a new one.
     # The local files that the scheduler's or node's command names, and that are not packed in `program`.
     command_files: tuple[str, ...] = ()
     # The key of the only job argument that names input files. If this is empty, any argument may name input files.

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from tasksprint.api.errors import InvalidJob
 from tasksprint.api.jobs.definition import JobDefinition, encode_arguments
 from tasksprint.api.jobs.results import download
 from tasksprint.local.cluster import LocalCluster
@@ -44,11 +45,14 @@ async def run_locally(
     """Submit or resume the job, and return its outcome. The output files exist until the cluster is stopped.
 
     Raises:
+        InvalidJob: The job has a `refusal`, and there is none to resume.
         LocalError: A daemon of the cluster cannot run.
     """
 
     async def run() -> Outcome:
         resumed = await find_unfinished_job(connection, job.spec, cluster.note) if cluster.keep else None
+        if job.refusal and not resumed:
+            raise InvalidJob(job.refusal)
         job_id = resumed or new_job_id()
         folder = cluster.folder / "outputs" / job_id
         folder.mkdir(parents=True, exist_ok=True)

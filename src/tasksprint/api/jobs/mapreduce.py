@@ -33,6 +33,7 @@ def mapreduce_job(
     files: Path | None = None,
     output: str | None = None,
     destination: str = "",
+    may_resume: bool = False,
     **options: Any,
 ) -> JobDefinition:
     """List the input files, check the user's functions, and return the job.
@@ -50,17 +51,20 @@ def mapreduce_job(
             directory.
         output: The URL of a directory in a store, to which the nodes write the output files.
         destination: The directory or URL that the caller will choose for the output later, so that it is not read.
+        may_resume: Whether the job may turn out to be a stored one. If so, a reason that applies only to a new job
+            becomes the job's `refusal`, instead of being raised.
         options: The formats and limits that `apps.mapreduce.command.arguments` takes.
 
     Raises:
         InvalidJob: An input does not exist, an option has a wrong value, or the file does not define a job.
         TypeError: An option is unknown.
     """
-    modules_before, left_out = set(sys.modules), list[LeftOutOutput]()
+    modules_before, left_out, refusals = set(sys.modules), list[LeftOutOutput](), list[str]()
     try:
         path = str(files / source) if files is not None and source.endswith(".py") else source
         job = "" if mapper else command.find_job(path)
         options |= {"output": os.fspath(output or destination), "on_left_out": left_out.append}
+        options["on_refusal"] = refusals.append
         arguments = command.arguments(inputs, job=job, options=settings, mapper=mapper, reducer=reducer, **options)
         if files is not None:
             program = pack_program(files, None)
@@ -72,9 +76,12 @@ def mapreduce_job(
             program = pack_program(Path(), names) if names and not job else b""
     except (command.InputError, functions.Unusable, StorageError) as error:
         raise InvalidJob(str(error)) from None
+    if refusals and not may_resume:
+        raise InvalidJob(refusals[0])
     app = APPS["mapreduce"]
     spec = JobSpec(app.name if mapper else Path(source).stem, app.scheduler, app.node, b"", 0)
-    defined = JobDefinition(spec, program, app, inputs_key="inputs", left_out=next(iter(left_out), None))
+    refusal, first_left_out = next(iter(refusals), ""), next(iter(left_out), None)
+    defined = JobDefinition(spec, program, app, refusal, inputs_key="inputs", left_out=first_left_out)
     has_tables = any(read.get("schema") for read in arguments["io"]["read"])
     defined = replace(defined, needs=TABLES if has_tables else None).with_arguments(arguments)
     return defined if output is None else with_target(defined, os.fspath(output))

@@ -82,6 +82,7 @@ def arguments(
     skip: int = 0,
     output: str = "",
     on_left_out: Callable[[LeftOutOutput], None] = lambda found: None,
+    on_refusal: Callable[[str], None] = lambda text: None,
     **reading: Any,
 ) -> dict[str, Any]:
     """Return the job's arguments.
@@ -89,8 +90,8 @@ def arguments(
     `job` is what `find_job` returned. If it is empty, `mapper` and `reducer` are shell commands. `reading` takes the
     `READ_OPTIONS`. For a join, `sides` may give each path the number of its side and its own read options, of
     which `columns` asks for Arrow tables. `output` is the directory or URL of the job's output, which is not read
-    unless a path names it. `on_left_out` is called if an earlier one is left out. Raises `InputError` or
-    `functions.Unusable`.
+    unless a path names it. `on_left_out` is called if an earlier one is left out. `on_refusal` is called with
+    each reason why the job may be resumed but not submitted. Raises `InputError` or `functions.Unusable`.
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
@@ -102,6 +103,9 @@ def arguments(
     _check_output(output_format, compression, by_programs=not job)
     options, name = options or {}, shipped_jobs.name_of(job)
     stages = _stages(shipped_jobs.accepting(job, options), options, len(paths), skip)
+    for stage in stages:
+        if stage.refusal:
+            on_refusal(stage.refusal)
 
     selection = Selection(include_hidden, output)
     groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))

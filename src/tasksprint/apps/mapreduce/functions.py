@@ -74,6 +74,7 @@ class Stage:
     sort_outputs: bool
     tables: bool = False  # True if `map` takes an Arrow table.
     columns: Any = None  # The columns of those tables, as the job gives them.
+    refusal: str = ""  # Why no new job may have this stage. A stored job still runs it.
 
     @property
     def reduces(self) -> bool:
@@ -187,10 +188,12 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         if found[one] is not None and found[other] is not None:
             raise Unusable(f"{what} defines both {one} and {other}: leave one out")
     batch, blocks, column = found["map_batch"], found["map_blocks"], found["key_column"] or 0
-    # Legacy: beside another map function, `map_table` is an ordinary name, which a job of release 0.3 may use as it
-    # likes.
-    table = getattr(namespace, "map_table", None)
-    table = table if callable(table) and all(found[name] is None for name in MAPS) else None
+    table, refusal = getattr(namespace, "map_table", None), ""
+    maps = [name for name in MAPS if found[name] is not None]
+    if not callable(table):
+        table = None
+    elif maps:  # Legacy: a job that was submitted before release 0.7 ignores its `map_table`.
+        table, refusal = None, f"{what} defines both {maps[0]} and map_table: leave one out, or rename it"
     stage = Stage(
         map=found["map"] or batch or blocks or table or Columns(column, getattr(namespace, "separator", "\t")),
         batch=batch is not None,
@@ -204,6 +207,7 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         sort_outputs=bool(getattr(namespace, "sort_outputs", False)),
         tables=table is not None,
         columns=getattr(namespace, "columns", None),
+        refusal=refusal,
     )
     if isinstance(stage.map, Columns):
         _check_columns(stage.map, what)

@@ -58,11 +58,6 @@ job_options = stacked(
         help="Set an option of JOB. The value is JSON or plain text.",
     ),
     click.option(
-        "--set-as-json",
-        is_flag=True,
-        help="Parse every --set value as JSON if possible, even grep's pattern, which is otherwise literal.",
-    ),
-    click.option(
         "--env",
         "variables",
         multiple=True,
@@ -152,7 +147,7 @@ def parse_mapreduce_job(
         raise click.UsageError("name a job and its input; the bundled jobs are: " + ", ".join(shipped_jobs.shipped()))
     values = parse_assignments(settings, "--set {}: write NAME=VALUE")
     for name, _, text in (setting.partition("=") for setting in settings):
-        if not options.get("set_as_json") and shipped_jobs.is_text_setting(words[0], name, values[name]):
+        if shipped_jobs.is_text_setting(words[0], name, values[name]):
             values[name] = text
     job_name = options.get("name") or ("mapreduce" if options["mapper"] else Path(words[0]).stem)
     try:
@@ -168,6 +163,7 @@ def parse_mapreduce_job(
             compression=options["compress"] or "",
             split_bytes=options["split"] and options["split"] << 20,
             memory_mib=options["memory"],
+            may_resume=options.get("may_resume", False),
             **{name: options[name] for name in FORWARDED_OPTIONS if name in options},
         )
     except InvalidJob:
@@ -204,7 +200,7 @@ def run(
 ) -> None:
     use_store_variables(options["variables"], is_local=True)
     with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
-        job = parse_mapreduce_job(words, settings, Path(folder), {**options, "output": output})
+        job = parse_mapreduce_job(words, settings, Path(folder), {**options, "output": output, "may_resume": True})
         run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
 
