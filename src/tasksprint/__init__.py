@@ -6,7 +6,7 @@
 - `Scheduler`, `Node`, `task` and `File` are for writing a job.
 - `Cluster` submits jobs and manages them.
 
-The public interface consists of the names in `__all__`, and of these names in other modules:
+The public interface is what the manual shows of the names in `__all__`, and of these names in other modules:
 
 - `tasksprint.dask`: `get`, `scheduler`
 - `tasksprint.executor.collection`: `Collection`
@@ -17,8 +17,9 @@ The public interface consists of the names in `__all__`, and of these names in o
 - `tasksprint.programs.check`: `check_scheduler`, `passed`
 - `tasksprint.storage`: `StorageError`
 
-Everything else is internal, and may change in any release. Code that exists only for the stored data of earlier
-releases is in the package `legacy`, or has that word in a comment. `stored_names` keeps their pickles readable.
+Everything else is internal, and may change in any release. That includes the members of these classes that the manual
+does not show. Code that exists only for the stored data of earlier releases is in the package `legacy`, or has that
+word in a comment. `stored_names` keeps their pickles readable.
 
 Each name is imported when it is first used, so that importing any part of TaskSprint stays fast.
 """

@@ -53,8 +53,8 @@ def fields(value, path: str = "") -> Iterator[str]:
             yield from fields(item, f"{path}[]")
 
 
-def facts(installation: Installation, surface: set[str]) -> Iterator[str]:
-    """Run the COMMANDS that exist in `surface` on a new cluster, and yield their exit codes and JSON fields."""
+def facts(installation: Installation) -> Iterator[str]:
+    """Run the COMMANDS on a new cluster, and yield their exit codes and JSON fields."""
     shutil.copy(PROGRAMS / "job.py", installation.folder)
     daemons = {
         "coordinator": installation.start_coordinator(),
@@ -64,11 +64,10 @@ def facts(installation: Installation, surface: set[str]) -> Iterator[str]:
     wait_until((installation.folder / "waiting").exists, "a task is running")
     for line in COMMANDS:
         words = shlex.split(line.replace(RUNNING, job))
-        if line in COMMANDS[:2] or f"tasksprint {words[0]}" in surface:
-            done = installation.run(*words, check=False)
-            yield f"tasksprint {line}: exit code {done.returncode}"
-            if "--json" in words:
-                yield from (f"tasksprint {line}: {field}" for field in fields(json.loads(done.stdout)))
+        done = installation.run(*words, check=False)
+        yield f"tasksprint {line}: exit code {done.returncode}"
+        if "--json" in words:
+            yield from (f"tasksprint {line}: {field}" for field in fields(json.loads(done.stdout)))
     for name in ("client", "coordinator"):
         ready = json.loads(installation.printed[name].read_text().splitlines()[0])
         yield from (f"tasksprint {name}, first line: {field}" for field in fields(ready))

@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.compat import behaviour, stored, surface
+from tests.compat import behaviour, stored
 from tests.compat.releases import GOLDEN, HERE, Installation, built
 
 # Releases up to 0.2 store absolute paths, so this path appears in their golden files.
@@ -24,13 +24,16 @@ def write_facts(path: Path, facts: Iterable[str]) -> None:
 
 
 def record_surface(installation: Installation, version: str, release: Path) -> None:
-    facts = {
-        *installation.python("-P", HERE / "surface.py").stdout.splitlines(),
-        *surface.project_facts(release / "pyproject.toml"),
-    }
-    write_facts(GOLDEN / version / "surface.txt", facts)
+    """Replace the surface of the release before, because only the latest one is compared."""
+    for path in (*GOLDEN.glob("*/surface.txt"), *GOLDEN.glob("*/behaviour.txt")):
+        path.unlink()
+    listing = subprocess.run(
+        [sys.executable, "-m", "tests.compat.surface", release],
+        cwd=HERE.parents[1], env=installation.environment, stdout=subprocess.PIPE, text=True, check=True,
+    )  # fmt: skip
+    write_facts(GOLDEN / version / "surface.txt", listing.stdout.splitlines())
     installation.environment["TASKSPRINT_TEST_WAITING"] = str(installation.folder / "waiting")
-    write_facts(GOLDEN / version / "behaviour.txt", behaviour.facts(installation, facts))
+    write_facts(GOLDEN / version / "behaviour.txt", behaviour.facts(installation))
 
 
 def record_folders(installation: Installation, version: str, release: Path) -> None:

@@ -1,7 +1,7 @@
-"""List the commands, options and Python names of the installed TaskSprint. As a script, print them.
+"""List the commands, options and Python names of the installed TaskSprint.
 
-The public surface is a set of facts, each a line of text. A new release may remove facts that start with "requires" but
-must not add them. It may add other facts but must not remove them.
+A surface is a set of facts, each a line of text. A new release may remove facts that start with "requires" but must not
+add them. It may add other facts but must not remove them. With a `manual`, the functions here yield only what it shows.
 """
 
 from __future__ import annotations
@@ -9,13 +9,17 @@ from __future__ import annotations
 import importlib
 import inspect
 import re
+import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
+from tests.compat.manual import Manual
 
 import tasksprint
+from tasksprint.apps import APPS
+from tasksprint.cli.commands import program
 
 MODULES = {  # Public names in addition to `tasksprint.__all__`.
     "tasksprint.dask": ["get", "scheduler"],
@@ -48,13 +52,15 @@ def breaks(old: set[str], new: set[str]) -> list[str]:
     return sorted(gone + [f"new: {fact}" for fact in owners if fact.startswith("requires ") and owners[fact] in old])
 
 
-def command_facts(name: str, command: click.Command) -> Iterator[str]:
+def command_facts(name: str, command: click.Command, manual: Manual | None) -> Iterator[str]:
     yield name
     for place, argument in enumerate(each for each in command.params if isinstance(each, click.Argument)):
         yield f"{name}: argument {place + 1}"
         if argument.required:
             yield f"requires {name}: argument {place + 1}"
     for option in (each for each in command.params if isinstance(each, click.Option)):
+        if manual and option.hidden:  # The reference of the commands shows all others.
+            continue
         if option.required:
             yield f"requires {name}: {option.opts[0]}"
         for word in (*option.opts, *option.secondary_opts):
@@ -67,7 +73,7 @@ def command_facts(name: str, command: click.Command) -> Iterator[str]:
     if isinstance(command, click.Group):
         context = click.Context(command)
         for sub in command.list_commands(context):
-            yield from command_facts(f"{name} {sub}", command.get_command(context, sub))
+            yield from command_facts(f"{name} {sub}", command.get_command(context, sub), manual)
 
 
 def function_facts(name: str, function) -> Iterator[str]:
@@ -90,7 +96,7 @@ def function_facts(name: str, function) -> Iterator[str]:
             yield f"{name}: {label}={each.default!r}"
 
 
-def python_facts(name: str, thing) -> Iterator[str]:
+def python_facts(name: str, thing, manual: Manual | None = None) -> Iterator[str]:
     yield name
     if inspect.isroutine(thing):
         yield from function_facts(name, thing)
@@ -100,37 +106,36 @@ def python_facts(name: str, thing) -> Iterator[str]:
                 yield f"{name}: extends {base.__qualname__}"
                 continue
             for member in {*vars(base), *inspect.get_annotations(base)}:
-                if not member.startswith("_") or member in SPECIAL:
+                is_private = member.startswith("_") and member not in SPECIAL
+                if not is_private and (manual is None or manual.has_member(name, thing, member)):
                     yield from python_facts(f"{name}.{member}", getattr(thing, member, None))
 
 
-def facts() -> Iterator[str]:
-    from tasksprint.apps import APPS
-    from tasksprint.cli.commands import program
-    from tasksprint.selftest.plants import PLANTS
+def facts(project: Path, manual: Manual | None = None) -> set[str]:
+    """Return the facts of the installed TaskSprint, whose checkout is `project`."""
+    found = {*_facts_of_commands(manual), *_facts_of_names(manual)}
+    settings = tomllib.loads((project / "pyproject.toml").read_text())["project"]
+    found |= {f"extra {name}" for name in settings["optional-dependencies"] if not manual or manual.has_extra(name)}
+    source = "".join(path.read_text("utf-8") for path in PACKAGE.rglob("*.py"))
+    words = {"script": settings["scripts"], "variable": set(re.findall(r'"(TASKSPRINT_[A-Z_]+)"', source))}
+    return found | {f"{kind} {word}" for kind in words for word in words[kind] if not manual or manual.has_word(word)}
 
-    yield from command_facts("tasksprint", program)
+
+def _facts_of_commands(manual: Manual | None) -> Iterator[str]:
+    yield from command_facts("tasksprint", program, manual)
     for verb, app in ((verb, app) for verb in ("run", "submit") for app in APPS):
         yield f"tasksprint {verb} {app}"
         name, command, _ = program.resolve_command(click.Context(program), [verb, app])
         if name != verb:  # The app has its own options.
-            yield from command_facts(f"tasksprint {verb} {app}", command)
-    yield from (f"tasksprint sim: --plant {name}" for name in PLANTS)
+            yield from command_facts(f"tasksprint {verb} {app}", command, manual)
+
+
+def _facts_of_names(manual: Manual | None) -> Iterator[str]:
     for module, names in {"tasksprint": tasksprint.__all__, **MODULES}.items():
-        path = PACKAGE.parent.joinpath(*module.split("."))
-        if path.is_dir() or path.with_suffix(".py").exists():
-            loaded = importlib.import_module(module)
-            for name in filter(lambda name: hasattr(loaded, name), names):
-                yield from python_facts(f"{module}.{name}", getattr(loaded, name))
-    for path in PACKAGE.rglob("*.py"):
-        yield from (f"variable {name}" for name in re.findall(r'"(TASKSPRINT_[A-Z_]+)"', path.read_text("utf-8")))
+        for name in names:
+            if manual is None or manual.has_name(module, name):
+                yield from python_facts(f"{module}.{name}", getattr(importlib.import_module(module), name), manual)
 
 
-def project_facts(path: Path) -> Iterator[str]:
-    project = tomllib.loads(path.read_text())["project"]
-    yield from (f"extra {name}" for name in project["optional-dependencies"])
-    yield from (f"script {name}" for name in project["scripts"])
-
-
-if __name__ == "__main__":
-    print("\n".join(set(facts())))
+if __name__ == "__main__":  # Print the public facts of the release whose checkout is the argument.
+    print("\n".join(facts(Path(sys.argv[1]), Manual(Path(sys.argv[1])))))

@@ -1,4 +1,4 @@
-"""Nothing that a release offered is removed: commands, options, Python names, JSON fields, exit codes."""
+"""What the previous release's manual shows remains, unless its removal is declared and has an upgrade step."""
 
 from __future__ import annotations
 
@@ -8,36 +8,55 @@ import re
 import tomllib
 
 import pytest
-from tests.compat import behaviour, surface
-from tests.compat.releases import GOLDEN, HERE, RELEASES, Installation
+from tests.compat import behaviour, breaks, surface
+from tests.compat.manual import Manual
+from tests.compat.releases import GOLDEN, HERE, PREVIOUS, RELEASES, Installation
 
 import tasksprint
 
 PROJECT = HERE.parents[1]
-# For an unknown job, release 0.1 exits with 2 and release 0.2 with 1. The later behaviour is the one to keep.
-CHANGED_BY_0_2 = {f"gone: tasksprint {verb} nosuchjob: exit code 2" for verb in ("cancel", "status", "submit --job")}
+UNDECLARED = "keep what is gone, or make tests/compat/breaks.toml list exactly these lines"
 
 
-def recorded(version: str, name: str) -> set[str]:
-    return set((GOLDEN / version / f"{name}.txt").read_text().splitlines())
+def changes(kind: str, now: set[str]) -> set[str]:
+    return set(surface.breaks(set((GOLDEN / PREVIOUS / f"{kind}.txt").read_text().splitlines()), now))
 
 
-def test_commands_options_and_python_names_of_every_release_remain():
-    now = {*surface.facts(), *surface.project_facts(PROJECT / "pyproject.toml")}
-    assert [(version, each) for version in RELEASES for each in surface.breaks(recorded(version, "surface"), now)] == []
+def test_documented_commands_options_and_python_names_remain():
+    assert changes("surface", surface.facts(PROJECT)) == breaks.declared("surface"), UNDECLARED
+
+
+@pytest.mark.slow  # The tests of each command check its JSON and exit codes.
+def test_json_fields_and_exit_codes_remain(tmp_path):
+    with Installation(tmp_path, TASKSPRINT_TEST_WAITING=str(tmp_path / "waiting")) as installation:
+        now = set(behaviour.facts(installation))
+    assert changes("behaviour", now) == breaks.declared("behaviour"), UNDECLARED
+
+
+def test_each_declared_break_quotes_its_upgrade_step():
+    for each in breaks.BREAKS:
+        assert {"step"} < each.keys() <= {"step", *breaks.KINDS}
+        assert each["step"] and each["step"] in breaks.upgrade_steps()
+
+
+def test_only_what_the_manual_shows_is_public():
+    everything, public = surface.facts(PROJECT), surface.facts(PROJECT, Manual(PROJECT))
+    assert {
+        "tasksprint client: --slots VALUE", "tasksprint.Call.reported", "tasksprint.Executor.actor", "extra tables",
+        "tasksprint.Executor.__init__", "tasksprint.Job.result", "tasksprint.ClientInfo.host",
+        "variable TASKSPRINT_HOME",
+    } <= public  # fmt: skip
+    assert {
+        "tasksprint client: --owned", "tasksprint.Call.tally", "tasksprint.Actor.__init__", "extra dev",
+        "tasksprint.ClientInfo.from_row", "variable TASKSPRINT_CALLER_PATH",
+    } <= everything - public  # fmt: skip
 
 
 def test_the_docstring_of_the_package_lists_the_public_modules():
     rows = re.findall(r"^- `(tasksprint[\w.]+)`: (.*)", tasksprint.__doc__, re.MULTILINE)
     assert {module: re.findall(r"\w+", names) for module, names in rows} == surface.MODULES
-
-
-@pytest.mark.slow  # The tests of each command check its JSON and exit codes.
-def test_json_fields_and_exit_codes_of_every_release_remain(tmp_path):
-    with Installation(tmp_path, TASKSPRINT_TEST_WAITING=str(tmp_path / "waiting")) as installation:
-        now = set(behaviour.facts(installation, recorded(list(RELEASES)[-1], "surface")))
-    breaks = {each for version in RELEASES for each in surface.breaks(recorded(version, "behaviour"), now)}
-    assert breaks - CHANGED_BY_0_2 == set()
+    manual, homes = Manual(PROJECT), {"tasksprint": tasksprint.__all__, **surface.MODULES}
+    assert [name for module in homes for name in homes[module] if not manual.has_name(module, name)] == []
 
 
 @pytest.mark.parametrize(

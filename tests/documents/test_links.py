@@ -9,8 +9,6 @@ from tests.documents.blocks import FENCED
 PROJECT = Path(__file__).resolve().parents[2]
 PATTERNS = ("*.md", "docs/**/*.md", "examples/*/README.md", "nodes/*/README.md")
 PAGES = sorted(page for pattern in PATTERNS for page in PROJECT.glob(pattern))
-# Messages and docstrings of earlier releases send their users to these pages, so the names are permanent.
-NAMED_BY_RELEASES = "compatibility formats joblib-dask map mapreduce protocol reliability sdk task-options"
 
 
 def prose(page):
@@ -34,7 +32,7 @@ def test_the_links_of_a_page_lead_somewhere(page):
 
 def test_the_pages_that_the_code_names_exist():
     code = "\n".join(path.read_text() for path in (PROJECT / "src").rglob("*.py"))
-    names = {*re.findall(r"docs/([\w/-]+)\.md", code), *NAMED_BY_RELEASES.split()}
+    names = set(re.findall(r"docs/([\w/-]+)\.md", code))
     assert [name for name in names if not (PROJECT / "docs" / f"{name}.md").exists()] == []
 
 

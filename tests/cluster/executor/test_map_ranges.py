@@ -19,7 +19,7 @@ from concurrent.futures.process import BrokenProcessPool
 import numpy
 import pytest
 from tests.cluster.isolated import isolated_cluster
-from tests.compat.releases import Installation, checkout
+from tests.compat.releases import PREVIOUS, Installation, checkout
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
@@ -121,9 +121,10 @@ with Executor(2, seed=2**63 + 5) as ex:
 
 
 @pytest.mark.slow
-def test_random_numbers_are_those_of_release_0_2(tmp_path):
+def test_random_numbers_are_those_of_the_previous_release(tmp_path):
     (tmp_path / "script.py").write_text(DRAWS)
-    expected = Installation(tmp_path, checkout("0.2", tmp_path / "release")).python("script.py").stdout
+    release = checkout(PREVIOUS, tmp_path / "release")
+    expected = Installation(tmp_path, release, TASKSPRINT_NO_FALLBACK_WARNING="1").python("script.py").stdout
     assert expected.count("None") > 290
     assert Installation(tmp_path).python("script.py", "ranges").stdout == expected
 

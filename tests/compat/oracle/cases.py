@@ -33,10 +33,10 @@ class Step(NamedTuple):
 
 
 def steps_of(case: str, release: Path) -> list[Step]:
-    return of_script(CORPUS.parent / case) if case.startswith("corpus/") else _of_page(release / case)
+    return _of_script(CORPUS.parent / case) if case.startswith("corpus/") else _of_page(release / case)
 
 
-def of_script(path: Path) -> list[Step]:
+def _of_script(path: Path) -> list[Step]:
     """Each step begins with a line `## NAME`."""
     _, *parts = re.split(r"^## (.*)\n", path.read_text(), flags=re.MULTILINE)
     return [Step(name, script, {}) for name, script in zip(parts[::2], parts[1::2], strict=True)]

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import tomllib
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
+from tests.compat import breaks
 from tests.compat.oracle import cases
 from tests.compat.oracle.outcomes import Version, differences
 from tests.compat.releases import PREVIOUS, built
-
-CORRECTIONS = tomllib.loads((Path(__file__).parent / "corrections.toml").read_text())
 
 
 @pytest.fixture(scope="module")
@@ -37,14 +34,19 @@ def test_a_case_gives_the_results_of_the_previous_release(case, release, version
     steps = cases.steps_of(case, release)
     with ThreadPoolExecutor() as threads:
         old, new = threads.map(lambda version: version.outcomes(case, steps, release), versions)
-    corrected = CORRECTIONS.get(case, {})
+    declared = {name for name in old if f"{case}: {name}" in breaks.declared("oracle")}
     assert old
-    assert corrected.keys() <= old.keys(), "corrections.toml names a step that does not exist"
     found = {name: differences(old[name], new[name], name) for name in old}
-    unexplained = [line for name in old if name not in corrected for line in found[name]]
+    unexplained = [line for name in old if name not in declared for line in found[name]]
     assert not unexplained, "\n".join([f"these results differ from those of release {PREVIOUS}:", *unexplained])
-    assert [name for name in corrected if not found[name]] == [], "corrections.toml lists steps that do not differ"
+    assert [name for name in declared if not found[name]] == [], "breaks.toml lists steps that do not differ"
     assert [name for name in new if new[name]["exit code"]] == [], "a step must print the exit codes that it expects"
+
+
+@pytest.mark.slow
+def test_each_declared_break_names_a_step_of_the_corpus(release):
+    steps = {f"{case}: {step.name}" for case in cases.NAMES for step in cases.steps_of(case, release)}
+    assert breaks.declared("oracle") - steps == set()
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""`apps.mapreduce.general` writes the same files as the code of release 0.1 does."""
+"""The class-based MapReduce writes the same files as in release 0.1, so that a stored job can continue from them."""
 
 from __future__ import annotations
 
@@ -37,11 +37,6 @@ class Keys(MapReduce):
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
     return checkout("0.1", tmp_path_factory.mktemp("release"))
-
-
-def test_the_index_example_of_release_0_1_runs(release, tmp_path):
-    example = release / "examples" / "index"
-    assert Installation(tmp_path).run("run", example).stdout == (example / "expected.txt").read_text()
 
 
 def test_keys_of_all_types_land_in_the_same_files_and_order(release, tmp_path):

@@ -1,4 +1,4 @@
-"""Behaviours of an Executor that one release had, and that the next one lacked."""
+"""Tests of `cancel`, memory maps, `prints=False` and warnings as errors, each of which needs a script of its own."""
 
 from __future__ import annotations
 
