@@ -7,6 +7,7 @@ uses no shell.
 
 import ast
 import json
+import os
 import re
 import shlex
 import shutil
@@ -14,6 +15,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests.waiting import wait_until
 
 import tasksprint
 from tasksprint.api.jobs.definition import LAUNCHER
@@ -135,6 +137,20 @@ def test_shellcheck_accepts_all_generated_code(generated, tmp_path):
     )
     findings = [each for each in json.loads(done.stdout) if each["code"] not in ignored[each["file"]]]
     assert not findings, "\n".join("{file}:{line}: SC{code} {message}".format_map(each) for each in findings)
+
+
+@pytest.mark.parametrize("name", ["ann tmp", "an*", "[a]nn", "ann's"])
+def test_the_code_that_deletes_takes_a_path_literally(tmp_path, name):
+    for each in (other := tmp_path / "ann", own := tmp_path / name):
+        (each / ".parallel" / "tmp").mkdir(parents=True)
+    line = workdir.entered(Request("pwd", True, workdir=workdir.TEMPORARY)).line
+    used = Path(subprocess.check_output(["/bin/sh", "-c", line], env=os.environ | {"HOME": str(own)}, text=True)[:-1])
+    assert used.is_relative_to(own) and not used.exists()
+    cleaner = reaper.Reaper()
+    cleaner.remove_folder(own)
+    cleaner.close()
+    wait_until(lambda: not own.exists())
+    assert (other / ".parallel" / "tmp").exists()
 
 
 def test_all_shell_code_in_the_package_is_checked(generated):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from tests.modes import modes, umask
 
 from tasksprint.api.jobs.command_files import files_named_by
 from tasksprint.apps.commands.node import fill, written_files
@@ -68,6 +69,17 @@ def test_written_files_are_saved_only_in_allowed_places(here: Path) -> None:
     for name in ("../file", "absolute/etc/passwd"):
         with pytest.raises(MapError, match="not next to an argument"):
             save_written_file(here / "source", name, executable=False, arguments=[beside])
+
+
+def test_a_saved_file_is_no_more_readable_than_on_the_cluster_or_before(here: Path) -> None:
+    (here / "a").chmod(0o600)
+    saved = {"a": [0], "in/b": [0, 0o007], "new/own/c": [0, 0o077, 0o077], "new/d": [0, 0]}
+    with umask(0o002):
+        (here / "in/b").chmod(0o644)
+        for name, withheld in saved.items():
+            (here / "source").touch()
+            save_written_file(here / "source", name, executable=False, arguments=[], withheld=withheld)
+    assert modes(*saved, "new", "new/own") == "600 640 600 664 775 700"
 
 
 def test_only_new_or_changed_files_are_returned(here: Path, tmp_path: Path) -> None:

@@ -1,7 +1,9 @@
 import errno
+import os
 from pathlib import Path
 
 import pytest
+from tests.modes import modes, umask
 from tests.storage.harness import Power
 
 from tasksprint.storage import ForeignData, StorageError
@@ -35,6 +37,28 @@ def test_a_file_on_the_same_file_system_is_linked_instead_of_copied(
     publish(tmp_path / "elsewhere", {"part": source})
     assert (tmp_path / "elsewhere" / "part").read_bytes() == b"large"
     assert not source.samefile(tmp_path / "elsewhere" / "part")
+    source.chmod(0o400)
+    publish(tmp_path / "private", {"part": source})
+    assert modes(tmp_path / "private" / "part") == "600"
+
+
+def test_a_replaced_output_keeps_its_permissions_and_is_private_until_then(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target, files = tmp_path / "out", {"deep/a": b"1", "b": b"2"}
+    publish(target, files)
+    for path, mode in ((target, 0o2750), (target / "deep", 0o700), (target / "b", 0o600)):
+        path.chmod(mode)
+    os.chown(target, -1, group := 12345 if os.geteuid() == 0 else os.getegid())
+    seen = []
+    monkeypatch.setattr(
+        "tasksprint.storage.publish._checked", lambda name: seen.append(modes(tmp_path / ".out.new")) or name
+    )
+    with umask(0o022):
+        publish(target, files | {"c": b"3"})
+    assert seen == ["2700"] * 3
+    assert modes(target, target / "deep", target / "b", target / "c") == "2750 700 600 644"
+    assert target.stat().st_gid == (target / "c").stat().st_gid == group
 
 
 def test_an_empty_directory_is_accepted_as_the_target(tmp_path: Path) -> None:

@@ -3,25 +3,27 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tasksprint.basics.permissions import inherit
+
 
 @contextmanager
-def replacing(path: Path, *, private: bool = False, durable: bool = True) -> Iterator[Path]:
+def replacing(path: Path, *, private: bool = False, mode: int = 0o666, durable: bool = True) -> Iterator[Path]:
     """Yield an empty temporary file that replaces `path` if the block succeeds, and is removed otherwise.
 
     Its name ends like that of `path`, for writers that choose the format by the suffix.
 
     Parameters:
         private: Whether only the owner may read the file.
+        mode: The file's permissions otherwise, before the umask applies.
         durable: Whether to sync the file first, so that a power failure cannot leave `path` empty.
     """
     new = path.with_name(f".{os.urandom(4).hex()}-{path.name[-100:]}")
     try:
-        os.close(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if private else 0o666))
+        os.close(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if private else mode))
         yield new
         if durable:
             with open(new, "rb") as file:
@@ -37,7 +39,7 @@ def replacing(path: Path, *, private: bool = False, durable: bool = True) -> Ite
 
 @contextmanager
 def rewriting(path: Path, *, durable: bool = True) -> Iterator[Path]:
-    """Like `replacing`, for a file that the user has named. It keeps its permissions.
+    """Like `replacing`, for a file that the user has named. It keeps its permissions and group.
 
     A link, a pipe or a device such as /dev/stdout is yielded itself. So is a path if it or its directory is read-only,
     so that writing succeeds or fails as it would in a shell.
@@ -48,8 +50,7 @@ def rewriting(path: Path, *, durable: bool = True) -> Iterator[Path]:
         return
     with replacing(path, private=is_file, durable=durable) as new:
         yield new
-        if is_file:
-            shutil.copymode(path, new)
+        inherit(path, new)
 
 
 def sync_path(path: Path) -> None:

@@ -21,6 +21,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, from_workdir, is_inside, local_path
+from tasksprint.basics import permissions
 from tasksprint.basics.atomic_files import replacing
 from tasksprint.shell_map.errors import MapError
 
@@ -60,22 +61,29 @@ def common_folders() -> list[str]:
     return list(itertools.islice(_folders_by_depth(), COMMON_FOLDERS_MAX))
 
 
-def save_written_file(source: Path | None, name: str, *, executable: bool, arguments: Sequence[str]) -> None:
+def save_written_file(
+    source: Path | None, name: str, *, executable: bool, arguments: Sequence[str], withheld: Sequence[int] = ()
+) -> None:
     """Move a file that a command has written to its local path. If `source` is None, create a directory instead.
 
     Outside the working directory, a command may write only below the directories that contain its `arguments`.
+    `withheld` is the result of `permissions.withheld_along` where the command ran.
     """
     target = local_path(name)
     beside = {os.path.dirname(os.path.abspath(argument)) for argument in arguments}
     is_allowed = not target.is_absolute() or any(target.is_relative_to(folder) for folder in beside)
     if not name or "\0" in name or not is_inside(name) or not is_allowed:
         raise MapError(f"refusing to write {name!r}: it is outside the working directory and not next to an argument")
+    bits = dict(zip([target, *target.parents], reversed(withheld), strict=False))
     try:
-        (target if source is None else target.parent).mkdir(parents=True, exist_ok=True)
+        for folder in reversed([target, *target.parents] if source is None else target.parents):
+            if not folder.is_dir():
+                folder.mkdir(0o777 & ~bits.get(folder, 0), exist_ok=True)
         if source is not None:
-            with replacing(target, durable=False) as new:
+            mode = permissions.first_mode(target, bits.get(target, 0), executable=executable)
+            with replacing(target, mode=mode, durable=False) as new:
                 shutil.copyfile(source, new)
-                new.chmod(new.stat().st_mode | (0o111 if executable else 0))
+                permissions.inherit(target, new, bits.get(target, 0))
             source.unlink()
     except OSError as error:
         raise MapError(f"cannot write {target}: {error.strerror}") from None

@@ -7,6 +7,9 @@ which files in the directory it created.
 An earlier output is first renamed aside, and removed last. A crash between the two renames leaves it under its
 temporary name, and the next `publish` restores it before it begins. A directory of that name is always a whole output,
 because it is renamed once more before its files are removed.
+
+The new directory, and each file or directory in it, gets the permissions and group of the one that it replaces. Until
+then, only the owner can enter it.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from pathlib import Path
 
 from tasksprint.basics.atomic_files import sync_path
 from tasksprint.basics.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
+from tasksprint.basics.permissions import PRIVATE, inherit, withheld_by
 from tasksprint.storage import disk
 from tasksprint.storage.errors import ForeignData, StorageError
 from tasksprint.storage.programs import ProgramError, check_name
@@ -86,7 +90,7 @@ def publish(target: Path, files: Mapping[str, Path | bytes]) -> None:
     is_replaced = False
     try:
         _tidy(target)
-        _fill(new, files)
+        _fill(new, files, target)
         if target.exists():
             os.rename(target, old)
         os.rename(new, target)
@@ -116,8 +120,10 @@ def _tidy(target: Path) -> None:
         _clear(new)
 
 
-def _fill(folder: Path, files: Mapping[str, Path | bytes]) -> None:
-    folder.mkdir()
+def _fill(folder: Path, files: Mapping[str, Path | bytes], replaced: Path) -> None:
+    is_replacing = replaced.exists()
+    folder.mkdir(0o700 if is_replacing else 0o777)
+    inherit(replaced, folder, PRIVATE)  # The directory's group and default ACL may apply to the files.
     (folder / MARKER).write_bytes(b"\0".join([_MARK, *(os.fsencode(name) for name in files)]))
     sync_path(folder / MARKER)
     disk.sync_folder(folder)
@@ -134,7 +140,13 @@ def _fill(folder: Path, files: Mapping[str, Path | bytes]) -> None:
                 # Make the output writable, because the client's result file that it links to is read-only.
                 path.chmod(path.stat().st_mode | stat.S_IWUSR)
             except OSError:  # The source is on another file system, or hard links are not supported.
+                path.touch(0o666 & ~withheld_by(source))
                 shutil.copyfile(source, path)
+    if is_replacing:
+        for name in (MARKER, *files):
+            inherit(replaced / name, folder / name, withheld_by(folder / name))
+        for each in sorted(folders, reverse=True):  # The outermost directory comes last.
+            inherit(replaced / each.relative_to(folder), each)
     with ThreadPoolExecutor(SYNCS_AT_ONCE) as threads:  # The file system can combine concurrent syncs.
         for _ in threads.map(sync_path, (folder / name for name in files)):
             pass  # Iterating re-raises any error from the threads.

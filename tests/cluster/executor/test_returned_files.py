@@ -8,9 +8,11 @@ import textwrap
 from pathlib import Path
 
 import pytest
+from tests.modes import modes
 
 import tasksprint
 from tasksprint import Cluster, Executor, Pool
+from tasksprint.worker.outputs.plan import Plan
 
 
 @pytest.fixture(scope="module")
@@ -75,6 +77,30 @@ def test_the_files_are_there_when_the_future_is_done(remote, options):
             assert Path(path).read_bytes() == path.encode()[-1:] * size
         assert ex.options(**options).submit(abs, -1).result() == 1
     assert sorted(tree()) == ["out", "out/a", "out/b", "summary"]
+
+
+def write_privately():
+    os.mkdir("out/own", 0o700)
+    Path("out/own/a").touch()
+    Path("out/b").touch(0o600)
+    Path("out/plain").touch()
+    shutil.copy("key", "out/key")
+
+
+def test_an_output_is_no_more_readable_than_in_plain_python(remote):
+    Path("key").touch(0o600)
+    Path("usual").touch()
+    with Executor(files=["key"], outputs=["out"], **remote) as ex:
+        ex.submit(write_privately).result()
+    assert modes("out/own", "out/own/a", "out/b", "out/key", "out/plain") == f"700 600 600 600 {modes('usual')}"
+
+
+def test_a_script_of_release_0_6_gets_archives_that_it_can_read(remote, monkeypatch):
+    monkeypatch.setattr("tasksprint.executor.files.outputs.Plan", lambda *fields, wants_modes: Plan(*fields))
+    Path("usual").touch()
+    with Executor(outputs=["out"], **remote) as ex:
+        ex.submit(Path("out/a").touch, 0o600).result()
+    assert modes("out/a") == modes("usual")
 
 
 def test_a_large_file_among_the_small_ones_of_a_map(remote):

@@ -7,6 +7,7 @@ import struct
 from pathlib import Path
 
 import pytest
+from tests.modes import modes, umask
 
 from tasksprint import CallFailed
 from tasksprint.executor.files import delivery, outputs
@@ -57,9 +58,9 @@ def test_a_truncated_archive_leaves_no_file(length):
 
 
 def test_a_full_disk_fails_the_call_and_leaves_the_earlier_file(monkeypatch):
-    def write(path, entry, blocks):
-        original(path, entry, blocks)
-        if entry.path == "out/b":
+    def write(path, mode, blocks):
+        original(path, mode, blocks)
+        if Path(path).read_bytes() == b"2":
             raise OSError(errno.ENOSPC, "No space left on device")
 
     original = delivery._write
@@ -72,8 +73,12 @@ def test_a_full_disk_fails_the_call_and_leaves_the_earlier_file(monkeypatch):
 
 def test_a_replaced_file_keeps_its_permissions():
     Path("out/a").touch(0o600)
-    assert deliver(packed(**{"out/a": b"1"})) is None
-    assert os.stat("out/a").st_mode & 0o777 == 0o600
+    to = Delivery(["out"])
+    with umask(0o022):
+        staged = to.stage(io.BytesIO(packed(**{"out/a": b"1"})))
+    assert modes(*Path("out").iterdir()) == "600 600"
+    assert to.commit(staged, "call 1") is None
+    assert modes("out/a") == "600"
 
 
 @pytest.mark.parametrize("given", ["out", ["/tmp/out"], ["../out"], ["a/../../b"], [""], ["*.png"], [b"out"]])

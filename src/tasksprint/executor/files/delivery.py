@@ -8,11 +8,11 @@ script creates nothing but files and directories, and only where `outputs=` lead
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import IO, NamedTuple
 
+from tasksprint.basics import permissions
 from tasksprint.executor.outcomes import CallFailed, DiskFailed
 from tasksprint.sdk.machine_faults import is_out_of_space
 from tasksprint.worker.outputs import archive
@@ -23,6 +23,7 @@ class _File(NamedTuple):
     destination: str
     temporary: str  # It is "" for a directory.
     digest: bytes
+    withheld: int
 
 
 class Staged(NamedTuple):
@@ -48,9 +49,10 @@ class Delivery:
             for entry, blocks in archive.read(stream):
                 destination = self._destination(entry.path, roots)
                 temporary = "" if entry.kind == archive.DIRECTORY else self._temporary(destination)
-                files.append(_File(entry.path, destination, temporary, b""))
+                files.append(_File(entry.path, destination, temporary, b"", entry.withheld))
                 if temporary:
-                    files[-1] = files[-1]._replace(digest=_write(temporary, entry, blocks))
+                    mode = permissions.first_mode(destination, entry.withheld, executable=entry.kind == archive.PROGRAM)
+                    files[-1] = files[-1]._replace(digest=_write(temporary, mode, blocks))
         except (OSError, ValueError) as fault:
             self.discard(Staged(files))
             if isinstance(fault, OSError) and files:
@@ -106,10 +108,11 @@ class Delivery:
         return path
 
     def _rename(self, file: _File, call: str) -> None:
-        os.makedirs(os.path.dirname(file.destination) if file.temporary else file.destination, exist_ok=True)
-        if file.temporary:
-            with suppress(FileNotFoundError):
-                shutil.copymode(file.destination, file.temporary)  # As if the call had written the existing file.
+        if not file.temporary:
+            os.makedirs(file.destination, 0o777 & ~(file.withheld & permissions.PRIVATE), exist_ok=True)
+        else:
+            os.makedirs(os.path.dirname(file.destination), exist_ok=True)
+            permissions.inherit(file.destination, file.temporary, file.withheld)
             os.replace(file.temporary, file.destination)
             self._temporaries.discard(file.temporary)
             self._written.setdefault(file.destination, (file.digest, call))
@@ -131,11 +134,11 @@ def failure(call: str, fault: Exception) -> Exception:
     return failed
 
 
-def _write(path: str, entry: archive.Entry, blocks: Iterable[bytes]) -> bytes:
+def _write(path: str, mode: int, blocks: Iterable[bytes]) -> bytes:
     """Create a file, and return the digest of its contents."""
     from xxhash import xxh3_128
 
-    digest, mode = xxh3_128(), 0o777 if entry.kind == archive.PROGRAM else 0o666
+    digest = xxh3_128()
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
         for block in blocks:
             digest.update(block)

@@ -41,7 +41,8 @@ class OutputPlans:
 
     def __init__(self, outputs: Sequence[str], files: Sequence[Path]) -> None:
         self._here = here = Path.cwd()
-        self.plan = Plan(outputs, [str(each.relative_to(here)) for each in files if each.is_relative_to(here)], [])
+        inputs = [str(each.relative_to(here)) for each in files if each.is_relative_to(here)]
+        self.plan = Plan(outputs, inputs, [], wants_modes=True)
         self._listed: dict[str, tuple[tuple[int, ...], bool]] = {}  # Each directory's stamp, and whether it is large.
 
     def refresh(self) -> bool:

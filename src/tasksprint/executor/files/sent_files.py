@@ -18,6 +18,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, cast
 
+from tasksprint.basics.permissions import withheld_by
 from tasksprint.basics.progress_line import ProgressLine
 from tasksprint.executor.files.entries import Entries, member_for, size_of, walk
 from tasksprint.limits import MIB, part_bytes
@@ -103,6 +104,7 @@ def _write_archive(entries: Entries, file: BinaryIO) -> tuple[list[zipfile.ZipIn
     with closing(ProgressLine("packing files", size)) as bar, zipfile.ZipFile(cast(BinaryIO, stream), "w") as archive:
         for inside, (path, file_size) in sorted(entries.items()):
             member = member_for(inside, path)
+            member.external_attr &= ~(withheld_by(path) << 16)  # A call may copy the mode to an output.
             member.file_size = file_size
             if size <= COMPRESSED_BYTES:
                 member.compress_type = zipfile.ZIP_DEFLATED

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from tasksprint.basics.permissions import withheld_along
 from tasksprint.limits import KIB
 from tasksprint.sdk.files import File
 from tasksprint.worker.outputs import archive
@@ -122,8 +123,8 @@ class CallFiles:
             if entry.kind != archive.DIRECTORY:
                 with open(path, "wb") as file:
                     file.writelines(blocks)
-                if entry.kind == archive.PROGRAM:
-                    os.chmod(path, 0o755)
+            if entry.kind == archive.PROGRAM or entry.withheld:
+                os.chmod(path, (0o644 if entry.kind == archive.FILE else 0o755) & ~entry.withheld)
 
     def _enter(self, base: str) -> Workspace:
         with self._work.using_disk("create a working directory"):
@@ -146,11 +147,15 @@ class CallFiles:
                 if not (is_above(path, self._plan.outputs) or os.path.basename(path).startswith(UNSEEN)):
                     self._warn_once(notices.FILES_ARE_DELETED, f"{notices.FILES_ARE_DELETED}{notices.NAMING}{path!r}")
             elif stat.S_ISREG(found.st_mode):
-                yield Entry(path, archive.PROGRAM if found.st_mode & stat.S_IXUSR else archive.FILE, found.st_size)
+                kind = archive.PROGRAM if found.st_mode & stat.S_IXUSR else archive.FILE
+                yield Entry(path, kind, found.st_size, self._withheld(space, path))
             elif stat.S_ISDIR(found.st_mode) and not os.path.islink(at):
-                yield Entry(path, archive.DIRECTORY)
+                yield Entry(path, archive.DIRECTORY, 0, self._withheld(space, path))
             else:
                 self._warn(path, NOT_A_FILE)
+
+    def _withheld(self, space: Workspace, path: str) -> int:
+        return withheld_along(space.folder, path)[-1] if self._plan.wants_modes else 0
 
     def _open_files(self, space: Workspace, changes: list[str]) -> list[str]:
         """Return the changed outputs that this process has open. Only Linux tells."""

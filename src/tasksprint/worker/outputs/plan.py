@@ -14,6 +14,7 @@ class Plan(NamedTuple):
     outputs: Sequence[str]
     inputs: Sequence[str]  # The paths of `files=` that lie in the script's working directory.
     directories: Sequence[str]  # Those that the script's machine has at, above and below the outputs.
+    wants_modes: bool = False  # Legacy: a script of release 0.6 cannot read an entry with withheld permissions.
 
 
 class WithOutputs(NamedTuple):
