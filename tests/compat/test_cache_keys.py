@@ -4,7 +4,7 @@ import py_compile
 import random
 
 import pytest
-from tests.compat.releases import Installation, checkout
+from tests.compat.releases import LONG_TIMEOUT, Installation, checkout
 
 TOOLS = """
 def run(*_):
@@ -39,7 +39,7 @@ WITH_FILES = """
 import os
 from tasksprint import Executor
 
-with Executor(1, folder="data", files=["input"]) as ex:
+with Executor(os.environ["TASKSPRINT_COORDINATORS"], files=["input"]) as ex:
     print(ex.options(cache="v1").submit(os.urandom, 8).result())
 """
 
@@ -60,5 +60,10 @@ def test_no_call_of_a_class_method_is_computed_again(version, tmp_path):
 def test_no_call_with_files_is_computed_again(tmp_path):
     (tmp_path / "input").write_text(random.Random(0).randbytes(10 << 20).hex())
     (tmp_path / "script.py").write_text(WITH_FILES)
-    stored = Installation(tmp_path, checkout("0.5", tmp_path / "release")).python("script.py").stdout
-    assert Installation(tmp_path).python("script.py").stdout == stored
+    printed = []
+    for release in checkout("0.5", tmp_path / "release"), None:
+        with Installation(tmp_path, release) as installation:  # A local Executor would not pack its files.
+            installation.start_coordinator(*LONG_TIMEOUT)
+            installation.start("client", "client", "--slots", 1)
+            printed.append(installation.python("script.py").stdout)
+    assert printed[0] == printed[1]

@@ -80,3 +80,47 @@ def test_a_job_with_map_and_map_table_is_resumed_but_not_submitted_again(old, ne
     assert [path.read_text() for path in tmp_path.glob("out/part-*")] == ["word\t4\n"]
     refused = new.run(*words, check=False)
     assert (refused.returncode, "defines both map and map_table" in refused.stderr) == (2, True)
+
+
+PREPARED = """
+import os, time
+import rates
+from tasksprint import Executor
+
+FACTOR = 1
+
+class Odd(Exception):
+    def __init__(self, first, second):
+        super().__init__(first + second)
+
+def prepare(factor):
+    global FACTOR
+    FACTOR = factor
+
+def compute(fails):
+    if os.environ["TASKSPRINT_TEST_RELEASE"] != "now":
+        open("waiting", "w").close()
+        time.sleep(3600)
+    if fails:
+        raise Odd("o", "dd")
+    return FACTOR * rates.PER_DAY
+
+if __name__ == "__main__":
+    if os.path.exists("waiting"):
+        executor = Executor(1, folder="data", name="calls")
+        print([call.exception() or call.result() for call in executor.futures()], executor.submit(abs, -1).result())
+    else:
+        executor = Executor(1, folder="data", name="calls", initializer=prepare, initargs=[3])
+        executor.submit(compute, False), executor.submit(compute, True)
+        while not os.path.exists("waiting"):
+            time.sleep(0.02)
+    executor.shutdown(wait=False)
+"""
+
+
+@pytest.mark.parametrize("version", since("0.2"))
+def test_unfinished_calls_run_with_their_initializer_and_modules(old, new, tmp_path):
+    (tmp_path / "script.py").write_text(PREPARED)
+    (tmp_path / "rates.py").write_text("PER_DAY = 2")
+    old.python("script.py")
+    assert new.python("script.py").stdout == "[6, Odd('odd')] 1\n"
