@@ -11,6 +11,7 @@ from tests.waiting import wait_until
 
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.integrations import shared_executors
+from tasksprint.programs.private import MEETING_PLACE
 
 IMPORT = re.compile(r"^ *from (tests[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 CONNECTION_THREADS = ("tasksprint-cluster", "tasksprint-executor")
@@ -64,3 +65,11 @@ def _no_connections_left():
     if left():
         gc.collect()  # A dropped Executor shuts down when it is collected, and a traceback may hold it in a cycle.
     wait_until(lambda: not left(), "an Executor or a Cluster is still open")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _only_own_daemons(tmp_path_factory):
+    """Keep the sandboxes of a module from hiding the directories of every daemon that any test has started."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(MEETING_PLACE, str(tmp_path_factory.mktemp("daemons")))
+        yield

@@ -14,12 +14,15 @@ from types import SimpleNamespace
 import pytest
 from tests.programs.fake_cgroups import FakeCgroups
 
+from tasksprint.basics.names import user_folder_name
 from tasksprint.programs.cgroup import Cgroup
 from tasksprint.programs.child import StartError, clean_environment
 from tasksprint.programs.private import remember, remembered
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.programs.sandbox import BWRAP, KEYS, NoSandbox, Sandbox
 from tasksprint.programs.scheduler_process import SchedulerProcess
+from tasksprint.programs.temporary_files import account_folder, temporary_parent
+from tasksprint.sdk import inheritance
 
 pytestmark = pytest.mark.integration
 
@@ -44,7 +47,7 @@ def test_a_sandboxed_program_sees_no_keys_and_no_other_process(
     script = f"""
         cat {owner}/member.json {home}/login.json {secret} 2>&1 | grep -c 'a key'
         ls {owner}/jobs
-        echo new > ../made; echo no > {owner}/results/x; echo no > {elsewhere}
+        echo new > ../made; echo no > {owner}/x; echo no > {elsewhere}
         ls -d /proc/[0-9]* | wc -l
     """
     monkeypatch.chdir(tmp_path)  # The daemon's data directory is given as a relative path.
@@ -62,6 +65,44 @@ def test_a_sandboxed_program_sees_no_keys_and_no_other_process(
     assert done.stderr.count("Read-only file system") == (2 if kind == BWRAP else 1)
     assert elsewhere.exists() == (kind == KEYS)
     elsewhere.unlink(missing_ok=True)
+
+
+@pytest.mark.parametrize("kind", [KEYS, BWRAP])
+def test_a_program_sees_only_the_data_of_its_own_user(kind, tmp_path, monkeypatch):
+    """That includes the temporary files that another user's script creates after the program has started."""
+    for folder in ("client/jobs/one/work", "client/results", "client/files/0abc", "temporary", "memory"):
+        (tmp_path / folder).mkdir(parents=True)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temporary"))
+    monkeypatch.setattr("tasksprint.programs.sandbox.RAM_DISK", str(tmp_path / "memory"))
+    assert temporary_parent() is None, "without a sandbox on the machine, the usual directory is used"
+    try:
+        sandbox = Sandbox(tmp_path / "client", list, kind)
+    except NoSandbox as error:
+        pytest.skip(str(error))
+    environment = {inheritance.OWNER: "bob", "TASKSPRINT_HOME": str(tmp_path / "own")}
+    script = f"echo started; read go; grep -rh data {tmp_path}"
+    command = sandbox.around(["/bin/sh", "-c", script], tmp_path / "client/jobs/one/work", environment)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+        program.stdout.readline()
+        for path in ("client/results/one.log", "client/files/0abc/input"):
+            (tmp_path / path).write_text("data of anybody\n")
+        for user in ("anna", "bob"):
+            monkeypatch.setenv(inheritance.OWNER, user)
+            folders = [tmp_path / each / user_folder_name(user) for each in ("client/files", "own/requirements")]
+            for folder in (*folders, Path(temporary_parent()), Path(temporary_parent(str(tmp_path / "memory")))):
+                folder.mkdir(exist_ok=True)
+                (folder / "file").write_text(f"data of {user}\n")
+        assert program.communicate("go\n")[0].splitlines() == ["data of bob"] * 4
+
+
+@pytest.mark.parametrize("flaw", ["link", "writable"])
+def test_temporary_files_avoid_a_directory_that_another_account_could_control(flaw, tmp_path):
+    folder = account_folder(str(tmp_path), create=True)
+    if flaw == "link":
+        folder.symlink_to(folder.rename(tmp_path / "elsewhere"))
+    else:
+        folder.chmod(0o777)
+    assert temporary_parent(str(tmp_path)) == str(tmp_path)
 
 
 def test_start_errors_and_signals_are_reported_through_the_sandbox(tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ from tests.waiting import TIMEOUT_S
 
 from tasksprint import File
 from tasksprint.apps.files.copies import MANIFEST
-from tasksprint.apps.files.node import KEPT, Files
+from tasksprint.apps.files.layout import KEPT, kept_for
+from tasksprint.apps.files.node import Files
 from tasksprint.data.inputs.listing import grouped, listed
 from tasksprint.programs.child import expanded
 from tasksprint.submitter import client_list, input_files
@@ -232,7 +233,8 @@ def test_no_node_starts_on_a_copy_that_was_damaged_after_the_submitters_check(cl
 
     def start_node(submitted: SubmittedFiles, client: str) -> bytes:
         work = cluster.folder / client / "jobs" / "job" / "work"
-        command = expanded(submitted.guarded(["echo", "started"]))
+        # The client resolves the path of the copies like this.
+        command = [word.replace(KEPT, kept_for("")) for word in expanded(submitted.guarded(["echo", "started"]))]
         return subprocess.run(command, cwd=work, capture_output=True, check=False).stdout
 
     async def scenario(submitted: SubmittedFiles) -> None:

@@ -22,6 +22,7 @@ from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.why import explain
 from tasksprint.api.records import JobSummary, LogOutput
 from tasksprint.basics.user_warnings import warn_user
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk.plain import unsafe_number
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target
@@ -162,7 +163,9 @@ class Job:
             if os.path.realpath(target) in self._unnamed_folders:
                 advice = "fetch into a directory outside the inputs, or name this one as an input"
                 warn_user(f"the job's input includes its earlier output in {target}: {advice}", UserWarning)
-            with tempfile.TemporaryDirectory(prefix="tasksprint-", ignore_cleanup_errors=True) as temporary:
+            with tempfile.TemporaryDirectory(
+                prefix="tasksprint-", dir=temporary_parent(), ignore_cleanup_errors=True
+            ) as temporary:
                 outcome = self._wait(
                     lambda connection: results.download(connection, self.id, Path(temporary)), timeout, keep_waiting
                 )

@@ -6,6 +6,7 @@ These values are checked when they enter the cluster, and again when a path is b
 
 from __future__ import annotations
 
+import hashlib
 import re
 
 from tasksprint.limits import ID_CHARS, NAME_CHARS
@@ -60,6 +61,11 @@ def folder_name(id: str) -> str:
     if not is_id(id):
         raise BadName(f"{id[:ID_CHARS]!r} is not a valid job id")
     return id
+
+
+def user_folder_name(user: str) -> str:
+    """Return the name of the directories that hold one user's data on a machine. A user's name may be any text."""
+    return f"user-{hashlib.sha256(user.encode(errors='surrogateescape')).hexdigest()[:16]}"
 
 
 def login_name() -> str:

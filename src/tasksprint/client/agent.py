@@ -32,6 +32,7 @@ from tasksprint.client.core.records import AttemptId, PieceId
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.fetch_queue import FetchQueue
 from tasksprint.client.data.fetch_server import FetchServer
+from tasksprint.client.data.input_copies import InputCopies
 from tasksprint.client.data.integrity import IntegrityChecker
 from tasksprint.client.data.joined_uploads import join
 from tasksprint.client.data.output_store import OutputStore
@@ -120,7 +121,9 @@ class Agent:
         self.turns: EffectLoop
         logs = config.folder / "logs"
         old = LogRetention(logs, self.result_store.remover.call, config.calendar)
-        self.logs = JobLogs(logs, config.folder / "programs", clock, lambda steps: self.turns.in_steps(steps), old)
+        in_steps = lambda steps: self.turns.in_steps(steps)  # noqa: E731
+        self.logs = JobLogs(logs, config.folder / "programs", clock, in_steps, old)
+        self.input_copies = InputCopies(config.folder / "files", self.result_store.remover, config.calendar, in_steps)
         self.fetch_queue = FetchQueue(self.fetcher, self.job_folder, self, self.logs.fetched)
         self._disk_space, self._trace = disk.FreeSpaceCheck(config.folder, self.loop.time), Trace(config.trace, self.id)
         self.output_store = OutputStore(
@@ -141,6 +144,7 @@ class Agent:
         self.turns = EffectLoop(self._performers(), self._send_heartbeat, contain=on_error, clock=clock)
         old.count()
         self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, old.expire)
+        self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, self.input_copies.expire)
         self.now_ms, self.soon = self.turns.now_ms, self.turns.soon
         self.dialer = CoordinatorDialer(self, config.coordinators, self._coordinator_messages)
 
@@ -354,9 +358,9 @@ class Agent:
             self.soon()
             return
         environment = {**threads(effect.cores), **gpus.visible([self.config.gpus[each] for each in effect.gpus])}
-        environment[inheritance.OWNER] = effect.info.owner  # An Executor's MapReduce jobs share its packages.
+        environment[inheritance.OWNER] = effect.info.owner  # The sandbox shows the node only this user's data.
         node = NodeProcess(
-            effect.info.node,
+            self.input_copies.command(effect.info, folder),
             job=effect.info.job_id,
             folder=folder,
             number=effect.node,
@@ -414,6 +418,7 @@ class Agent:
         if tasks is None:
             tasks = self._task_folders[assign.job] = str(self.job_folder(job.info.job_id) / "tasks")
         folder = f"{tasks}/{assign.task}.{assign.attempt}"
+        self.input_copies.task_starts(job.info, assign)
         self.cache.make_room()
         self._disk_space.check()
         self.result_store.check_budget()
@@ -624,6 +629,7 @@ class Agent:
     def _do_drop_job(self, effect: effects.DropJob) -> None:
         self.turns.in_steps(self.result_store.drop_job(effect.job_id))
         self.uploads.end_job(effect.job)
+        self.input_copies.end_job(effect.job)
         self._task_folders.pop(effect.job, None)
         self.logs.end(effect.job)
         self.result_store.remover.remove([self.programs.end_job(self.job_folder(effect.job_id))])

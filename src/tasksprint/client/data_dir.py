@@ -97,15 +97,15 @@ def set_aside(folder: Path, active_jobs: Collection[str]) -> Path:
     The caller deletes the trash later. The directories are moved immediately, because one of their jobs may start on
     this client again at any moment and then needs the same path.
     """
-    return _to_trash(folder, [job for job in (folder / "jobs").glob("*") if job.name not in active_jobs])
+    return to_trash(folder, [job for job in (folder / "jobs").glob("*") if job.name not in active_jobs])
 
 
 def set_aside_checkpoints(folder: Path, held: Collection[Path]) -> None:
     """Move all checkpoint files except those in `held` to the trash. The others are leftovers from before a restart."""
-    _to_trash(folder, [old for old in (folder / "jobs").glob("*/checkpoints/*") if old not in held])
+    to_trash(folder, [old for old in (folder / "jobs").glob("*/checkpoints/*") if old not in held])
 
 
-def _to_trash(folder: Path, old: list[Path]) -> Path:
+def to_trash(folder: Path, old: list[Path]) -> Path:
     """Move paths to the trash and return its directory. Delete a path at once if a full disk prevents the move."""
     trash = folder / "trash"
     with contextlib.suppress(OSError):

@@ -29,6 +29,7 @@ from tasksprint.data.inputs.stores import saved_variables
 from tasksprint.executor.pickling.pickles import Pickled
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.native.extensions import unpacker
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.submitter.errors import ClusterError
@@ -88,7 +89,7 @@ class MapReduceJob:
         # Accept `separator` as another name for `delimiter`, as the command line does.
         if "separator" in functions and "key_column" not in functions:
             options.setdefault("delimiter", functions["separator"])
-        with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
+        with tempfile.TemporaryDirectory(prefix="tasksprint-", dir=temporary_parent()) as folder:
             file = Path(folder) / FILE
             file.write_text(job_text({name: each for name, each in functions.items() if each is not None}, for_job))
             self._job = mapreduce_job_for_python(str(file), paths, **options).with_spec(name="mapreduce")

@@ -31,6 +31,7 @@ from tasksprint.local.errors import LocalError
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 from tasksprint.programs import forks, private
 from tasksprint.programs.processes import SystemProcesses
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.storage.disk import holder
 from tasksprint.transport import Identity, LinkError, parse_address
@@ -112,7 +113,7 @@ class LocalCluster:
             if self.keep:
                 self.folder.mkdir(parents=True, exist_ok=True)
             else:
-                self.folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
+                self.folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
             self.folder = self.folder.resolve()
             if not self.keep:
                 self.processes.remove_folder(self.folder)
@@ -165,7 +166,7 @@ class LocalCluster:
         """
         with contextlib.suppress(OSError):
             if shutil.disk_usage(RAM_DISK).free >= RAM_DISK_FREE_MIN_BYTES:
-                folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=RAM_DISK))
+                folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent(RAM_DISK)))
                 self.processes.remove_folder(folder)
                 return folder
         return self.folder

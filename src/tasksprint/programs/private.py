@@ -1,8 +1,10 @@
-"""A per-user registry of the paths that hold daemons' keys, so that every daemon's sandbox hides all of them.
+"""Registries of the paths that hold daemons' keys and users' data, so that every daemon's sandbox hides all of them.
 
-Without the registry, a client's programs could read the data directory of a coordinator on the same machine. The
-registry is a directory of symbolic links, each named after a hash of its target, so that several processes can update
-it at once.
+Without them, a client's programs could read the data directory of another daemon on the same machine. A registry is a
+directory of symbolic links, each named after a hash of its target, so that several processes can update it at once.
+
+Each TASKSPRINT_HOME has a registry. The daemons of one account may have different homes, or lose access to theirs with
+`--run-as`. They find each other through two more in the temporary directory: one of paths, and one of homes.
 """
 
 from __future__ import annotations
@@ -14,7 +16,13 @@ from collections.abc import Iterable
 from fnmatch import fnmatch
 from pathlib import Path
 
-REGISTRY = "private"  # The name of the registry's directory in TASKSPRINT_HOME.
+from tasksprint.programs.temporary_files import account_folder
+
+REGISTRY = "private"  # The name of the directory of a registry of paths.
+HOMES = "homes"  # The name of the directory of the registry of homes.
+# The internal variable with which tests keep their daemons apart. It replaces the temporary directory here.
+MEETING_PLACE = "TASKSPRINT_MEETING_PLACE"
+DEFAULT_HOME = ".tasksprint"
 # Everything that TaskSprint creates in TASKSPRINT_HOME.
 HOME_ENTRIES = (
     "by-host", "client", "clusters", "coordinator", "coordinator-[0-9]*", "hosts", "kubernetes", "*link-key.pem*",
@@ -34,6 +42,27 @@ def own_paths(home: Path, *, prefers_whole: bool) -> list[Path]:
         return [home]
     own = [home / name for name in names if any(fnmatch(name, pattern) for pattern in HOME_ENTRIES)]
     return [home] if prefers_whole and len(own) == len(names) else own
+
+
+def of_home(home: Path, *, prefers_whole: bool = False) -> list[Path]:
+    """Return the paths to hide for a TASKSPRINT_HOME, and for the daemons that have used it."""
+    # Legacy: release 0.3 registered the home too.
+    registered = [path for path in remembered(home / REGISTRY) if path != home]
+    return [*registered, *own_paths(home, prefers_whole=prefers_whole or home.name == DEFAULT_HOME)]
+
+
+def announce(home: Path, private: Iterable[Path], *, create: bool) -> Path | None:
+    """Register a daemon's home and paths for the account's other daemons. Return where, or None if that failed."""
+    folder = account_folder(os.environ.get(MEETING_PLACE), create=create)
+    if folder is not None:
+        remember(folder / HOMES, [home])
+        remember(folder / REGISTRY, private)
+    return folder
+
+
+def announced(folder: Path) -> list[Path]:
+    """Return the paths to hide for all daemons that `announce` has registered in `folder`."""
+    return [*remembered(folder / REGISTRY), *(path for home in remembered(folder / HOMES) for path in of_home(home))]
 
 
 def remember(places: Path, private: Iterable[Path]) -> None:
@@ -64,8 +93,9 @@ def remembered(places: Path) -> list[Path]:
     found = []
     with contextlib.suppress(OSError):
         for link in places.iterdir():
-            if link.exists():
-                found.append(Path(os.readlink(link)))
-            else:
-                link.unlink(missing_ok=True)
+            with contextlib.suppress(OSError):  # This account may be unable to reach the path, and so are its programs.
+                if link.exists():
+                    found.append(Path(os.readlink(link)))
+                else:
+                    link.unlink()
     return found

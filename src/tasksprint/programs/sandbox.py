@@ -1,9 +1,9 @@
 """A bubblewrap sandbox, with an optional cgroup, that restricts what users' programs can access.
 
-Inside the sandbox, directories that hold keys appear empty and read-only, and a program sees only its own
-processes. There are two kinds:
+Inside the sandbox, TaskSprint's directories appear empty and read-only, except for the directory of the program's job
+and those of the job's user. A program also sees only its own processes. There are two kinds:
 
-- KEYS hides only the keys and other processes. A program can write wherever its user can.
+- KEYS hides only that. Elsewhere, a program can write wherever the daemon's account can.
 - BWRAP also makes the file system read-only, except for the job's directory and the temporary directory.
 """
 
@@ -20,13 +20,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
 
+from tasksprint.basics.names import user_folder_name
+from tasksprint.limits import RAM_DISK
 from tasksprint.programs.cgroup import Cgroup
+from tasksprint.programs.temporary_files import account_folder
 from tasksprint.sdk.inheritance import OWNER
 from tasksprint.worker.caller_code.requirements import user_folder
 
 PROBE_TIMEOUT_S, PROBE_TRIES = 20, 5
 NONE, KEYS, BWRAP = KINDS = ("none", "keys", "bwrap")
 BWRAP_OPTIONS = ["--die-with-parent", "--unshare-pid", "--cap-drop", "ALL"]
+HIDE, READ, WRITE = "--tmpfs", "--ro-bind", "--bind"
 # The device files of GPUs, which stay accessible inside the sandbox.
 DEVICES = ("/dev/nvidia*", "/dev/dri", "/dev/kfd")
 # The sockets of system services. They are hidden because they could be used to start programs outside the sandbox.
@@ -46,68 +50,80 @@ class Sandbox:
         """Check that bubblewrap works on this machine, and raise NoSandbox if it does not.
 
         `owner` is the data directory of the client or coordinator, which contains `jobs/ID/...`. `hidden` is called
-        whenever a program starts, and returns the files and directories that hold keys.
+        whenever a program starts, and returns the files and directories that hold keys or users' data.
         """
         program = shutil.which("bwrap")
         if program is None:
             remedy = "install bubblewrap, or" if sys.platform == "linux" else "it needs Linux, so"
             raise NoSandbox(f"there is no `bwrap` on this machine: {remedy} pass --sandbox none")
         self.group = group
-        # Paths must be absolute and without links, because bubblewrap cannot mount through an absolute link.
-        self._owner, self._hidden = os.path.realpath(owner), hidden
+        self._owner, self._hidden = Path(os.path.realpath(owner)), hidden
         self._argv = [program, *BWRAP_OPTIONS, *_file_system(kind)]
-        files, results = f"{self._owner}/files", f"{self._owner}/results"
-        self._shown = ["--ro-bind-try", results, results]
-        # The input files that submitters have uploaded, shared by all jobs (`apps.files`).
-        self._shown += ["--bind-try", files, files]
         for _ in range(PROBE_TRIES):
-            folders = self._folders()
+            mounts = self._mounts()
             tried = subprocess.run(
-                [*self._argv, *folders, "--", "/bin/sh", "-c", 'test -x "$0"', sys.executable],
+                [*self._argv, *mounts, "--", "/bin/sh", "-c", 'test -x "$0"', sys.executable],
                 capture_output=True, text=True, timeout=PROBE_TIMEOUT_S, check=False,
             )  # fmt: skip
             # A hidden path that is deleted meanwhile, as when a local cluster stops, makes bubblewrap fail.
-            if not tried.returncode or self._folders() == folders:
+            if not tried.returncode or self._mounts() == mounts:
                 break
         if tried.returncode:
             reason = (
                 tried.stderr.strip().removeprefix("bwrap: ") or f"{sys.executable} is not visible inside the sandbox"
             )
             raise NoSandbox(f"`bwrap` does not work here ({reason}): allow user namespaces, or pass --sandbox none")
+        self._per_user({})  # From now on, the account's scripts keep their temporary files where they are hidden.
 
     def around(self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str]) -> list[str]:
-        """Wrap `command` to run in the sandbox. It starts in `folder`, a direct subdirectory of the job's directory."""
-        folder = os.path.abspath(folder)
-        writable = [os.path.realpath(os.path.dirname(folder))]
-        if OWNER in environment:
-            packages = user_folder(environment)
-            # If the shared package directory cannot be created, the node installs its packages for this job only.
-            with contextlib.suppress(OSError):
-                packages.mkdir(parents=True, exist_ok=True)
-                writable.append(os.path.realpath(packages))
-        return [*self._argv, *self._folders(writable), "--chdir", folder, "--", *command]
+        """Wrap `command` to run in the sandbox. It starts in `folder`, a direct subdirectory of the job's directory.
 
-    def _folders(self, writable: Sequence[str] = ()) -> list[str]:
-        """Return the `bwrap` arguments that hide private paths and expose the parts that programs need."""
+        `environment` names the job's user, so it must not contain variables that the job has chosen.
+        """
+        folder = os.path.abspath(folder)
+        per_user, shown = self._per_user(environment), [Path(folder).parent]
+        for parent in per_user if OWNER in environment else ():
+            # A program can do without these. For example, it then installs its packages for this job only.
+            with contextlib.suppress(OSError):
+                parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                (own := parent / user_folder_name(environment[OWNER])).mkdir(mode=0o700, exist_ok=True)
+                shown.append(own)
+        return [*self._argv, *self._mounts(per_user, shown), "--chdir", folder, "--", *command]
+
+    def _per_user(self, environment: Mapping[str, str]) -> list[Path]:
+        """Return the directories that have a subdirectory for each user: packages, input files and temporary files."""
+        copies = self._owner / "files"  # Only a client has it.
+        temporary = (account_folder(parent, create=True) for parent in (None, RAM_DISK))
+        return [user_folder(environment).parent, *[copies] * copies.is_dir(), *filter(None, temporary)]
+
+    def _mounts(self, per_user: Iterable[Path] = (), shown: Iterable[Path] = ()) -> list[str]:
+        """Return the `bwrap` arguments that hide private paths, and expose the parts that a program needs.
+
+        Such paths can contain each other, and the innermost decides.
+        """
+        # Python itself may be installed in a hidden directory.
+        options = dict.fromkeys(_real([sys.base_prefix, sys.prefix]), READ)
+        options |= dict.fromkeys(_real([*SERVICES, self._owner, *per_user, *self._hidden()]), HIDE)
+        options |= dict.fromkeys(_real(shown), WRITE)
         arguments: list[str] = []
         covers: list[Path] = []
-        hidden = [*map(Path, (*SERVICES, self._owner)), *self._hidden()]
-        for path in sorted({Path(os.path.realpath(each)) for each in hidden}):
-            if any(path.is_relative_to(cover) for cover in covers):
-                continue
-            if path.is_dir():
-                arguments += ["--tmpfs", str(path)]
+        for path, option in sorted(options.items()):
+            is_covered = next((options[each] for each in path.parents if each in options), WRITE) == HIDE
+            if option == WRITE or (option == READ and is_covered):
+                arguments += [option, str(path), str(path)]
+            elif option == HIDE and not is_covered and os.path.isdir(path):
+                arguments += [HIDE, str(path)]
                 covers.append(path)
-            elif path.exists():
-                arguments += ["--ro-bind", "/dev/null", str(path)]
-        # Python itself may be installed in a hidden directory.
-        for python in dict.fromkeys(map(os.path.realpath, (sys.base_prefix, sys.prefix))):
-            if any(Path(python).is_relative_to(cover) for cover in covers):
-                arguments += ["--ro-bind", python, python]
-        arguments += [*self._shown, *(word for path in writable for word in ("--bind", path, path))]
+            elif option == HIDE and not is_covered and os.path.exists(path):
+                arguments += [READ, "/dev/null", str(path)]
         # This comes last, because bubblewrap creates the mount points above. Without it, a program could write into a
         # cover, and the file would vanish with the program.
         return [*arguments, *(word for cover in covers for word in ("--remount-ro", str(cover)))]
+
+
+def _real(paths: Iterable[str | Path]) -> list[Path]:
+    """Return the paths absolute and without links, because bubblewrap cannot mount through an absolute link."""
+    return [Path(os.path.realpath(path)) for path in paths]
 
 
 def _file_system(kind: str) -> list[str]:
@@ -122,7 +138,7 @@ def _file_system(kind: str) -> list[str]:
 
 def hidden_paths(argv: Sequence[str]) -> list[str]:
     """Return the paths that a command from `Sandbox.around` hides. Bubblewrap fails if one has been deleted since."""
-    return [path for word, path in pairwise(argv[: argv.index("--")]) if word in ("--tmpfs", "/dev/null")]
+    return [path for word, path in pairwise(argv[: argv.index("--")]) if word in (HIDE, "/dev/null")]
 
 
 def exit_code(code: int) -> int:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.files.node import KEPT
+from tasksprint.apps.files.layout import KEPT
 from tasksprint.programs.node_process import Run
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.replay.errors import ReplayError

@@ -33,7 +33,7 @@ PASSED = "TASKSPRINT_PASS_ENV"
 # A JSON object with the machine's settings for pip, which only the installation of `requirements=` gets.
 INSTALLER = "TASKSPRINT_INSTALLER_ENVIRONMENT"
 
-OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the node's job.
+OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the program's job.
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"
 ASSIGNED_GPUS = "TASKSPRINT_ASSIGNED_GPUS"  # Set if the client has chosen the node's CUDA_VISIBLE_DEVICES.

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from tasksprint import limits
 from tasksprint.limits import ANNOUNCED_BYTES, MIB
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk import machine_faults
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NoSuchPiece, NotHeld, NotReached
@@ -62,7 +63,8 @@ class CallerResults:
 
     def new_file(self) -> Path:
         if self._folder is None:
-            self._folder = Path(tempfile.mkdtemp(prefix="tasksprint-calls-", dir=self.parent_folder))
+            parent = self.parent_folder or temporary_parent()
+            self._folder = Path(tempfile.mkdtemp(prefix="tasksprint-calls-", dir=parent))
         return self._folder / secrets.token_hex(16)
 
     async def piece(self, task: int, key: str) -> Path | bytes:

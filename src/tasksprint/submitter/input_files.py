@@ -20,11 +20,13 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
-from tasksprint.apps.files.node import COPY_BYTES, KEPT
+from tasksprint.apps.files.layout import KEPT, NODE, REPLICATION
+from tasksprint.apps.files.node import COPY_BYTES
 from tasksprint.apps.files.replication import group_sizes
 from tasksprint.data.inputs.plan import files
 from tasksprint.data.inputs.ranges import COPIES, decoded
 from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.connection import ClusterConnection
@@ -34,8 +36,6 @@ from tasksprint.view.jobs.stage_counts import DONE, FAILED
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire import queries
 
-NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.node", "node"]
-REPLICATION = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.replication"]
 # The first version of the replicated state machine (the *rules*) that supports auxiliary jobs that serve another job,
 # such as the job that copies input files.
 COMPANIONS_SINCE = 6
@@ -148,7 +148,7 @@ class SubmittedFiles:
     async def _put_large_listing(self) -> None:
         text = json.dumps(self._listing).encode()
         if len(text) > ARGS_BYTES // 2:
-            with tempfile.NamedTemporaryFile(prefix="tasksprint-") as file:
+            with tempfile.NamedTemporaryFile(prefix="tasksprint-", dir=temporary_parent()) as file:
                 await asyncio.to_thread(Path(file.name).write_bytes, text)
                 self._listed = [await self._calls.put(Path(file.name))]
 
@@ -161,7 +161,7 @@ class SubmittedFiles:
     async def _put_one(self, group: list[tuple[str | bytes, int]]) -> tuple[int, str]:
         if len(group) == 1:
             return await self._calls.put(Path(os.fsdecode(group[0][0])))
-        with tempfile.NamedTemporaryFile(prefix="tasksprint-") as together:
+        with tempfile.NamedTemporaryFile(prefix="tasksprint-", dir=temporary_parent()) as together:
             await asyncio.to_thread(_concatenate, [path for path, _ in group], together.name)
             return await self._calls.put(Path(together.name))
 

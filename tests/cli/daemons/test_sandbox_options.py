@@ -72,3 +72,19 @@ def test_only_our_own_files_are_hidden_and_no_write_vanishes(
     lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
     assert lines == ["the user's data", *written[:3]]
     assert all((home / path).exists() for path in written[:3])
+
+
+@pytest.mark.integration
+def test_daemons_with_different_homes_hide_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sandboxes = []
+    for name, kind in (("a", None), ("b", None), ("c", "none")):
+        for path in (f"{name}/client/jobs/one/data", f"{name}/own/secrets/data"):
+            (tmp_path / path).parent.mkdir(parents=True)
+            (tmp_path / path).write_text(path + "\n")
+        monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path / name / "own"))
+        sandboxes.append(confine(kind, None, tmp_path / name / "client", tmp_path / "secret")[0])
+    if sandboxes[0] is None:
+        pytest.skip("bubblewrap does not work here")
+    (tmp_path / "a/client/jobs/one/work").mkdir()
+    command = sandboxes[0].around(["grep", "-rh", "data", str(tmp_path)], tmp_path / "a/client/jobs/one/work", {})
+    assert subprocess.check_output(command, text=True) == "a/client/jobs/one/data\n"

@@ -14,7 +14,7 @@ from tasksprint.client.data.fetch_server import FetchServer
 from tasksprint.client.logs.recent_activity import Answer
 from tasksprint.transport import Handlers, Identity, Server, connect_once
 from tasksprint.wire import messages as wire
-from tasksprint.wire.credentials import VIEWER, Credential
+from tasksprint.wire.credentials import COORDINATOR, SUBMITTER, VIEWER, Credential
 
 ME = Identity(b"s" * 32, "test", "client")
 PIECE = wire.PieceData(1, b"r" * 16, b"d" * 16, False, 4_000, bytes(4_000))
@@ -43,6 +43,18 @@ def test_a_viewer_sees_when_tasks_ran_and_nothing_else() -> None:
     assert not aborted
     fetch_server.handlers.on_messages(link, [wire.encode(wire.Fetch(1, job, 1, 1, "k"))])
     assert aborted == ["a viewer sent Fetch, which only submitters may send"]
+
+
+@pytest.mark.parametrize(("role", "path"), [(COORDINATOR, "/data/file"), (SUBMITTER, "")])
+def test_only_a_holder_of_the_secret_can_upload_a_file_by_its_path(role: str, path: str) -> None:
+    offers: list[wire.Offer] = []
+    link: Any = SimpleNamespace(bearer=Credential("test", role, "bob", "t1", b"", 0), address="", near=True)
+    uploads = SimpleNamespace(offered=lambda link, offer, user: offers.append(offer))
+    owner: Any = SimpleNamespace(identity=ME, uploads=uploads, now_ms=int, soon=lambda: None, job_folder=None)
+    fetch_server = FetchServer(owner)
+    fetch_server.handlers.on_up(link)
+    fetch_server.handlers.on_messages(link, [wire.encode(wire.Offer("a" * 32, 1, 1, "/data/file", 1, b"d" * 16))])
+    assert [offer.path for offer in offers] == [path]
 
 
 @pytest.mark.integration

@@ -75,7 +75,7 @@ def verify(root: str) -> bool:
 
 def remove(root: str) -> None:
     """Remove the copies atomically, so that no job sees an incomplete set."""
-    gone = f"{root}.gone-{os.getpid()}"
+    gone = f"{root}.gone-{os.urandom(4).hex()}"
     with contextlib.suppress(OSError):
         os.rename(root, gone)
     shutil.rmtree(gone, ignore_errors=True)

@@ -1,8 +1,7 @@
 """The node that checks whether a submitter's files are visible on its machine, and stores copies of them.
 
 Files are described by a listing (`data.inputs.listing.grouped`). A listing that is too large for an argument is passed
-as the task's first prerequisite. The nodes of all jobs run at the same depth below the client's data directory, so the
-relative path `KEPT` names the same directory for all of them.
+as the task's first prerequisite.
 """
 
 from __future__ import annotations
@@ -10,18 +9,18 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import secrets
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of, remove, verify
+from tasksprint.apps.files.layout import kept_for
 from tasksprint.data.inputs.plan import files
 from tasksprint.data.inputs.ranges import decoded
 from tasksprint.sdk import File, Node, TaskFailed, task
+from tasksprint.sdk.inheritance import OWNER
 
-KEPT = "../../../files"  # The `files` directory in the client's data directory.
-UNUSED_S = 7 * 86_400.0  # Copies that have been unused for this long are removed when new ones arrive.
 COPY_BYTES = 1 << 20
 
 
@@ -41,17 +40,15 @@ class Files(Node):
     @task
     def has(self, name: str) -> dict[str, Any]:
         """Return whether the set of copies called `name` exists on this machine and has the right content."""
-        return {"answer": verify(f"{KEPT}/{name}")}
+        return {"answer": verify(root_of(name))}
 
     @task
     def keep(self, *pieces: File, name: str, listing: Any, counts: list[int]) -> dict[str, Any]:
         """Store copies of the listed files. Piece `i` holds the concatenated contents of the next `counts[i]` files."""
         if listing is None:
             listing, pieces = json.loads(pieces[0].read_bytes()), pieces[1:]
-        os.makedirs(KEPT, mode=0o700, exist_ok=True)
-        self._remove_unused()
-        new = f"{KEPT}/{name}.{os.getpid()}"
-        shutil.rmtree(new, ignore_errors=True)
+        os.makedirs(root_of(""), mode=0o700, exist_ok=True)
+        new = f"{root_of(name)}.{secrets.token_hex(4)}"  # In sandboxes, several nodes have the same process id.
         listed = files(listing)
         for piece, count in zip(pieces, counts, strict=True):
             with open(piece, "rb") as source:
@@ -63,10 +60,10 @@ class Files(Node):
         finally:
             shutil.rmtree(new, ignore_errors=True)
 
-    def _remove_unused(self) -> None:
-        for entry in os.scandir(KEPT):
-            if entry.stat().st_mtime < time.time() - UNUSED_S:
-                shutil.rmtree(entry.path, ignore_errors=True)
+
+def root_of(name: str) -> str:
+    """Return the directory of a set of copies of this job's owner."""
+    return f"{kept_for(os.environ.get(OWNER, ''))}/{name}"
 
 
 def _compare(path: str | bytes, size: int, mtime: str) -> str:
@@ -83,7 +80,7 @@ def _compare(path: str | bytes, size: int, mtime: str) -> str:
 
 def _install(new: str, listing: Any, name: str) -> bool:
     """Verify the copies in `new` and rename that directory to `name`. Return whether intact copies exist afterwards."""
-    manifest, root = manifest_of((decoded(path) for path, _, _ in files(listing)), new), f"{KEPT}/{name}"
+    manifest, root = manifest_of((decoded(path) for path, _, _ in files(listing)), new), root_of(name)
     if name_of(manifest) != name:
         raise TaskFailed("the input files changed while they were being copied")
     Path(new, MANIFEST).write_bytes(manifest)

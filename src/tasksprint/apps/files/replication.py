@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any
 
 from tasksprint.apps.files.copies import paths_in
-from tasksprint.apps.files.node import KEPT, Files
+from tasksprint.apps.files.node import Files, root_of
 from tasksprint.data.inputs.listing import encoded
 from tasksprint.sdk import File, Scheduler, Task, TaskFailed, task
 
@@ -133,7 +133,7 @@ class Packer(Files):
         if not self.has(name)["answer"]:
             self.mark_unfit("it has no intact copy of the input files")
             raise TaskFailed("no client has an intact copy of the input files any more")
-        root = f"{KEPT}/{name}"
+        root = root_of(name)
         paths = [root + path for path in paths_in(root)]
         rows = [(encoded(path.removeprefix(root)), os.path.getsize(path), "") for path in paths]
         (self.folder / "listing").write_text(json.dumps([["", rows]]))

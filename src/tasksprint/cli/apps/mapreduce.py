@@ -24,6 +24,7 @@ from tasksprint.cli.jobs.job_result import OutputArgument
 from tasksprint.cli.jobs.run import cluster_options, dashboard_option, run_and_show, trace_option
 from tasksprint.cli.jobs.submit import shared_options, submit_and_show
 from tasksprint.cli.shared_options import PathArgument, stacked, variable
+from tasksprint.programs.temporary_files import temporary_parent
 
 FORMATS = ("lines", "jsonl", "csv", "tsv", "json", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
@@ -199,7 +200,7 @@ def run(
     **options: Any,
 ) -> None:
     use_store_variables(options["variables"], is_local=True)
-    with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
+    with tempfile.TemporaryDirectory(prefix="tasksprint-", dir=temporary_parent()) as folder:
         job = parse_mapreduce_job(words, settings, Path(folder), {**options, "output": output, "may_resume": True})
         run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 

@@ -19,6 +19,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.shared_options import PathArgument
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.submitter.job_follower import Outcome, new_job_id, submit
 
 GROUP_OR_OTHER_BITS = 0o077  # The permission bits for the group and for other users.
@@ -118,7 +119,7 @@ async def mine(arguments: dict[str, Any], rpc_settings: dict[str, str], options:
     from tasksprint.cli.apps.miner_display import MinerDisplay, follow_status
 
     began = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder, MinerDisplay() as display:
+    with tempfile.TemporaryDirectory(prefix="tasksprint-", dir=temporary_parent()) as folder, MinerDisplay() as display:
         path = Path(folder) / "bitcoin.json"
         path.touch(mode=0o600)
         path.write_text(json.dumps(rpc_settings))

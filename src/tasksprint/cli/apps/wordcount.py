@@ -16,6 +16,7 @@ from tasksprint.cli.apps.input_options import (
 )
 from tasksprint.cli.jobs import run as general_run
 from tasksprint.cli.jobs import submit as general_submit
+from tasksprint.programs.temporary_files import temporary_parent
 
 HELP = """Count the words in files, directories, glob patterns and URLs.
 
@@ -33,7 +34,7 @@ def _extended(general: click.Command) -> click.Command:
         if general is general_submit.submit:
             refuse_standard_input(words)
         settings = [f"encoding={encoding}"] * bool(encoding) + ["include_hidden=1"] * include_hidden
-        with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
+        with tempfile.TemporaryDirectory(prefix="tasksprint-", dir=temporary_parent()) as folder:
             paths = [str(save_standard_input(Path(folder))) if word == "-" else word for word in words]
             click.get_current_context().invoke(general, what="wordcount", words=(*paths, *settings), **kwargs)
 

@@ -1,7 +1,7 @@
-"""The options `--sandbox` and `--run-as`, which keep users' programs away from a daemon's keys.
+"""The options `--sandbox` and `--run-as`, which keep users' programs away from a daemon's keys and from each other.
 
-By default, the keys are hidden from programs wherever bubblewrap works. The sandbox adds 5 ms to the start of a
-program.
+By default, the keys and other users' data are hidden from programs wherever bubblewrap works. The sandbox adds a few
+milliseconds to the start of a program.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import click
 from tasksprint.basics.home import home
 from tasksprint.cli.commands import Failure
 from tasksprint.limits import SANDBOX_PROCESSES
-from tasksprint.programs.private import REGISTRY, own_paths, remember, remembered
+from tasksprint.programs import private
 from tasksprint.programs.sandbox import BWRAP, KEYS, KINDS, NONE, NoSandbox, Sandbox
 
 _logger = logging.getLogger(__name__)
@@ -29,8 +29,9 @@ sandbox_option = click.option(
     "--sandbox",
     type=click.Choice(KINDS),
     envvar="TASKSPRINT_SANDBOX",
-    help="Run users' programs in bubblewrap. With `keys`, they cannot read this process's keys. With `bwrap`, "
-    "they can also write only to their job's directories.  [default: keys, if bubblewrap works]",
+    help="Run users' programs in bubblewrap. With `keys`, they cannot read this process's keys or other users' "
+    "data. With `bwrap`, they can also write only to their job's directories.  [default: keys, if bubblewrap "
+    "works]",
 )
 
 
@@ -77,17 +78,18 @@ def confine(
     group = Cgroup({name: limit for name, limit in limits.items() if limit})
     # Resolve these paths first, because switching the user changes the home directory.
     own_home, folders = Path(os.path.abspath(home())), [folder] if scratch is None else [folder, scratch]
-    private_paths, registry = [*folders, secret_file.absolute()], own_home / REGISTRY
-    remember(registry, private_paths)
-    prefers_whole = sandbox == BWRAP or own_home.name == ".tasksprint"
+    private_paths = [*folders, secret_file.absolute()]
+    private.remember(own_home / private.REGISTRY, private_paths)
+    prefers_whole = sandbox == BWRAP or own_home.name == private.DEFAULT_HOME
     for name in () if prefers_whole or sandbox == NONE else ("secrets", "hosts", "by-host"):
         with contextlib.suppress(OSError):  # A running program must not see the keys that are stored there later.
             (own_home / name).mkdir(mode=0o700, exist_ok=True)
 
     def hidden() -> list[Path]:
-        # Legacy: release 0.3 registered the home too.
-        others = [path for path in remembered(registry) if path != own_home]
-        return [*private_paths, *others, *own_paths(own_home, prefers_whole=prefers_whole)]
+        # Register each time, because the temporary directory may have been cleaned.
+        place = private.announce(own_home, private_paths, create=True)
+        others = private.announced(place) if place is not None else []
+        return [*private_paths, *others, *private.of_home(own_home, prefers_whole=prefers_whole)]
 
     try:
         if run_as is not None:
@@ -100,6 +102,8 @@ def confine(
     except (NoSandbox, other_user.CannotChange) as error:
         group.close()
         raise Failure(str(error)) from None
+    if program_sandbox is None:  # The home's registry has the paths, unless this process has switched its user.
+        private.announce(own_home, private_paths if run_as is not None else [], create=False)
     applied = [f"user:{run_as}"] if run_as is not None else []
     applied += [f"sandbox:{kind}"] if sandbox != NONE else []
     return program_sandbox, [*applied, *(f"limit:{name}" for name in group.applied)]

@@ -25,6 +25,7 @@ from tasksprint.cli.shared_options import (
     stacked,
     timeout_option,
 )
+from tasksprint.programs.temporary_files import temporary_parent
 
 if TYPE_CHECKING:
     from tasksprint.replay.task_history import JobHistory
@@ -95,7 +96,7 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
     from tasksprint.replay import debugger
     from tasksprint.replay.task_replay import TaskReplayer
 
-    folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
+    folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
     debugged: list[list[str]] = []
 
     async def work(connection: Any, jobs: list[Any]) -> None:

@@ -25,6 +25,7 @@ from tasksprint.cli.jobs.job_result import output_folder, show_result, warn_of_l
 from tasksprint.cli.jobs.run import job_options
 from tasksprint.cli.progress_display import display
 from tasksprint.cli.shared_options import stacked
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome
 
@@ -113,7 +114,7 @@ async def _follow(
 ) -> None:
     """Show the job's progress, and then its result. `ran_s` is how long the job has run so far."""
     progress, began = display(ran_s), time.monotonic() - ran_s
-    with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
+    with tempfile.TemporaryDirectory(prefix="tasksprint-", dir=temporary_parent()) as folder:
 
         def work(connection: ClusterConnection) -> Awaitable[Outcome]:
             return download(connection, job_id, Path(folder), progress, explain_early=True)

@@ -12,6 +12,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.join_options import join_option, read_token
 from tasksprint.cli.shared_options import addresses_option, cluster_option, load_secret, parse_addresses, secret_option
+from tasksprint.programs.temporary_files import temporary_parent
 
 DEFAULT_ADDRESS = "127.0.0.1:8651"
 
@@ -71,5 +72,5 @@ def browsers(join: str | None, coordinators: str | None, cluster: str, secret_fi
         await server.serve(lambda hosts: site(pages, hosts), pages.end)
         await pages.close()
 
-    with tempfile.TemporaryDirectory(prefix="tasksprint-browsers-") as folder:
+    with tempfile.TemporaryDirectory(prefix="tasksprint-browsers-", dir=temporary_parent()) as folder:
         uvloop.run(work(Path(folder)))

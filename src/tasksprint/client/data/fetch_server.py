@@ -114,7 +114,9 @@ class FetchServer:
                 case wire.GetLog():
                     self._log(link, message)
                 case wire.Offer():
-                    if not link.near:  # A remote peer must not be able to make this client read a local file.
+                    # Only a local holder of the secret may make this client read a file. A submitter's program is
+                    # local too, and could otherwise name a file that its sandbox hides.
+                    if is_limited or not link.near:
                         message = replace(message, path="")
                     self._owner.uploads.offered(link, message, user)
                 case _:

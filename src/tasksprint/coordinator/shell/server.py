@@ -45,6 +45,7 @@ from tasksprint.paxos import AnyRecord
 from tasksprint.paxos.messages import Resigned
 from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.scheduler_process import SchedulerProcess
+from tasksprint.sdk import inheritance
 from tasksprint.storage import Disk, ForeignData, Journal, check_place
 from tasksprint.storage.errors import is_out_of_space
 from tasksprint.transport import EffectLoop, Handlers, Identity, Link, Server, parse_address
@@ -492,6 +493,7 @@ class CoordinatorServer:
             owner=self,
             processes=self.processes,
             saved=saved,
+            environment={inheritance.OWNER: effect.spec.owner},
             answer_ms=self._timeouts.to_coordinator(limits.SCHEDULER_ANSWER_MS),
         )
         scheduler.start_ms = self._timeouts.to_coordinator(scheduler.start_ms)

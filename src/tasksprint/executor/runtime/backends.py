@@ -23,6 +23,7 @@ from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
 from tasksprint.programs.site_variables import ScriptVariables
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.client_releases import NeededRelease
@@ -171,7 +172,7 @@ class RemoteBackend(Struct, frozen=True):
             connection.may_link_results = False
             if self.needs:  # An old client among new ones passes its calls on.
                 await self.needs.check(connection)
-            folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
+            folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
             try:
                 command = dashboard_command(self.address.name, self.address.coordinators, self.address.secret_file)
                 yield OpenBackend(connection, folder, is_local=False, dashboard_command=command, needs=self.needs)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.basics.home import user_home
+from tasksprint.basics.names import user_folder_name
 from tasksprint.sdk.inheritance import OWNER
 from tasksprint.sdk.machine_faults import Unfit
 from tasksprint.worker.packages import distributions, environments
@@ -39,8 +40,7 @@ def user_folder(environment: Mapping[str, str]) -> Path:
     A sandbox shows a node this directory and no other user's, so users cannot change each other's packages.
     """
     home = environment.get("TASKSPRINT_HOME") or os.path.join(environment.get("HOME", user_home()), ".tasksprint")
-    user = hashlib.sha256(os.fsencode(environment.get(OWNER, ""))).hexdigest()[:16]
-    return Path(home).expanduser().absolute() / environments.FOLDER / f"user-{user}"
+    return Path(home).expanduser().absolute() / environments.FOLDER / user_folder_name(environment.get(OWNER, ""))
 
 
 def provide(plan: Plan, folders: Sequence[Path], read_part: ReadPart) -> list[str]:
