@@ -46,8 +46,9 @@ def test_a_cluster_is_up_only_when_each_coordinator_knows_that_the_new_ones_vote
 
     joined, halfway, ready = table(3, 3, 1), table(4, 3, 2), table(5, 3, 3)
     answers = {"h:1": [joined, halfway, ready], "h:2": [table(2, 2, 1), joined, halfway, ready], "h:3": []}
-    monkeypatch.setattr("tasksprint.submitter.join.admission", admission)
+    # This imports the module, which must not bind the replacement of `admission` for good.
     monkeypatch.setattr("tasksprint.api.admin.tokens.log_in", lambda token: asyncio.sleep(0))
+    monkeypatch.setattr("tasksprint.submitter.join.admission", admission)
     monkeypatch.setattr(tokens, "POLL_S", 0)
     token, lines = tokens.token_from_secret("lab", b"s" * 32, ["h:1"]), []
     tokens.log_in(token, lines.append)
