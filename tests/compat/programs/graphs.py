@@ -1,6 +1,5 @@
-"""With the name of a Dask graph, stop while one of its calls runs. Without one, print the stored calls' errors."""
+"""With the name of a Dask graph, crash while one of its calls runs. Without one, print the stored calls' errors."""
 
-import contextlib
 import json
 import os
 import sys
@@ -58,17 +57,12 @@ def frame():
     return dask.dataframe.from_map(rows, range(2), meta=rows(0)[:0]).shuffle("key", shuffle_method="disk")
 
 
-def compute(graph, executor):
-    with contextlib.suppress(Exception):  # The Executor is shut down meanwhile.
-        graph.compute(scheduler=tasksprint.dask.scheduler(executor))
-
-
 if __name__ == "__main__":
-    executor = Executor(1, folder="data", name="graphs")
-    if sys.argv[1:]:
-        threading.Thread(target=compute, args=(globals()[sys.argv[1]](), executor), daemon=True).start()
-        while not WAITING.exists():
-            time.sleep(0.02)
-    else:
+    with Executor(1, folder="data", name="graphs") as executor:
+        if sys.argv[1:]:
+            graph, scheduler = globals()[sys.argv[1]](), tasksprint.dask.scheduler(executor)
+            threading.Thread(target=graph.compute, kwargs={"scheduler": scheduler}).start()
+            while not WAITING.exists():
+                time.sleep(0.02)
+            os._exit(0)  # At a shutdown, the graph would kill its calls.
         print(json.dumps([repr(call.exception()) for call in executor.futures() if call.exception()]))
-    executor.shutdown(wait=False)
