@@ -67,6 +67,9 @@ class FakeNodeOwner(FakeOwner):
     def node_cancelled(self, node: Any, run: Run) -> None:
         self.record("cancelled", run.task)
 
+    def node_gave_back(self, node: Any, run: Run) -> None:
+        self.record("gave back", run.task)
+
     def node_checkpoint(self, node: Any, run: Run, checkpoint: Any) -> None:
         self.record("checkpoint", run.task, checkpoint.content)
 

@@ -437,15 +437,16 @@ class Agent:
         self.logs.begun(effect)
 
     def _do_recall(self, effect: effects.RecallRun) -> None:
-        node, run = self._nodes.get(effect.node), (effect.task, effect.attempt)
-        is_cancelled = is_unstarted = False
-        if node is not None and node.is_waiting(*run):
-            is_cancelled = node.cancel(*run)
-            is_unstarted = node.is_waiting(*run)  # The node may have reached the run before the cancellation.
-        if is_cancelled or effect.needs_answer:
-            self.core.run_recalled(
-                (effect.job, *run), self.now_ms(), is_cancelled=is_cancelled, is_unstarted=is_unstarted
-            )
+        node, attempt_id = self._nodes.get(effect.node), (effect.job, effect.task, effect.attempt)
+        if node is not None and node.recall(effect.task, effect.attempt, may_repeat=effect.may_repeat):
+            self._recalled(attempt_id, is_unstarted=node.recalls)
+        elif effect.needs_answer:
+            self.core.run_not_recalled(attempt_id, self.now_ms())
+            self.soon()
+
+    def _recalled(self, attempt_id: AttemptId, *, is_unstarted: bool) -> None:
+        self.logs.skipped(attempt_id)
+        self.core.run_recalled(attempt_id, self.now_ms(), is_unstarted=is_unstarted)
         self.soon()
 
     def _do_cancel(self, effect: effects.CancelRun) -> None:
@@ -542,6 +543,9 @@ class Agent:
         self.logs.stopped(self._attempt(node, run))
         self.core.node_stopped(node.number, self._attempt(node, run), self.now_ms())
         self.soon()
+
+    def node_gave_back(self, node: NodeProcess, run: Run) -> None:
+        self._recalled(self._attempt(node, run), is_unstarted=True)
 
     def _remove_folder(self, run: Run) -> None:
         """Remove the directory of an attempt that has no result, so that its partial files take no space."""

@@ -6,6 +6,9 @@ If the head is cancelled or times out, the node has CANCEL_GRACE_MS to answer be
 node crashes, the head fails. The runs behind the head never started, so they are returned to the owner, which can give
 them to another node.
 
+The owner can *recall* a run that is queued behind the head. The node may reach the run before it reads that message, so
+the run is given back only once it is certain to be skipped. Otherwise it has its ordinary outcome.
+
 The owner's callbacks come in this order: first `node_ready`, then for each run exactly one of `node_done`,
 `node_failed`, `node_cancelled` or an entry in the list passed to `node_ended`, and finally `node_ended`, once. No
 callback is made from inside a method that the owner called, except for `node_ended` when `start` cannot start the
@@ -20,6 +23,7 @@ import time
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Protocol
 
@@ -69,6 +73,7 @@ class Run:
     listener: RunListener | None = None  # If set, it gets the outcome in place of the owner, in any case.
     cancelled: bool = field(default=False, init=False)
     timed_out: bool = field(default=False, init=False)
+    recalled: bool = field(default=False, init=False)
 
 
 class RunListener(Protocol):
@@ -95,6 +100,9 @@ class NodeOwner(RunListener, Protocol):
     def node_progress(self, node: NodeProcess, run: Run, progress: Progress) -> None: ...
 
     def node_checkpoint(self, node: NodeProcess, run: Run, checkpoint: Checkpoint) -> None: ...
+
+    def node_gave_back(self, node: NodeProcess, run: Run) -> None:
+        """Handle the news that a recalled run will be skipped. It counts as cancelled from now on."""
 
     def node_posted(self, node: NodeProcess) -> None:
         """Handle the news that a call has written a letter to its script."""
@@ -143,6 +151,8 @@ class NodeProcess(UserProcess):
         self._task_duration_s = 0.0
         self._memory = 0  # The memory limit that is currently set on the process, in bytes, or 0 for none.
         self._head_stderr = b""  # The end of what the node has written to stderr since its current run began.
+        self._has_recalls = False  # Whether a run may be recalled and not yet given back.
+        self._is_reading = False  # Whether messages have been read that `runs` does not reflect yet.
 
     # --- Methods for the owner ---
 
@@ -187,17 +197,47 @@ class NodeProcess(UserProcess):
                 self._limit_head()
         return True
 
-    def is_waiting(self, task: int, attempt: int) -> bool:
-        """Return whether the node has certainly not reached this run, and will first get all that was sent to it.
+    @property
+    def recalls(self) -> bool:
+        return self.protocol.ready is not None and self.protocol.ready.recalls
 
-        That holds while an earlier run is unanswered, because the SDK reads its input again between two runs.
+    def recall(self, task: int, attempt: int, *, may_repeat: bool) -> bool:
+        """Try to take back a run that is queued behind the head, and return whether it is cancelled now.
+
+        If it is not, `node_gave_back` may follow. A node that does not offer recalls is sent `cancel`, which it may
+        ignore, so it keeps the run unless the task `may_repeat`.
         """
-        if self._child is None or self._is_discarded:
+        run = next((it for it in islice(self.runs, 1, None) if (it.task, it.attempt) == (task, attempt)), None)
+        if run is None or run.cancelled or self._child is None:
+            return False
+        if not self.recalls:
+            return may_repeat and self.cancel(task, attempt)
+        if not run.recalled:
+            run.recalled = True
+            self._child.write(node_protocol.recall(task, attempt))
+        run.cancelled = self._reads_before_next_run()
+        self._has_recalls |= not run.cancelled
+        return run.cancelled
+
+    def _reads_before_next_run(self) -> bool:
+        """Return whether the node will get all that was sent to it before it begins any run behind the head.
+
+        That holds if all is in the pipe, and the node has not yet answered the head afterwards.
+        """
+        if self._child is None or self._is_discarded or self._is_reading:
             return False
         self._child.flush()
-        if self._child.backlog or self._child.has_output:
-            return False
-        return any((run.task, run.attempt) == (task, attempt) for run in list(self.runs)[1:])
+        return not (self._child.backlog or self._child.has_output)
+
+    def _settle_recalls(self) -> None:
+        if self._reads_before_next_run():
+            self._has_recalls = False
+            for run in [run for run in islice(self.runs, 1, None) if run.recalled and not run.cancelled]:
+                self._give_back(run)
+
+    def _give_back(self, run: Run) -> None:
+        run.cancelled = True
+        self._owner.node_gave_back(self, run)
 
     def end_by(self, at_s: float | None) -> None:
         """Set a deadline at which the node is killed, even if the client is suspended by then.
@@ -246,12 +286,16 @@ class NodeProcess(UserProcess):
             protocol_error = error  # Handle the messages before the bad line first.
         try:
             self._share_time(sum(isinstance(message, OUTCOMES) for message in messages))
+            self._is_reading = True
             for message in messages:
                 if self._is_discarded:
                     return
                 self._on_message(message)
             if protocol_error is not None:
                 raise protocol_error
+            self._is_reading = False
+            if self._has_recalls:
+                self._settle_recalls()
         except (NodeError, LineTooLong) as error:
             self._end("protocol", f"the node broke the protocol: {error}")
         except Exception as error:
@@ -306,6 +350,8 @@ class NodeProcess(UserProcess):
         stderr = self._head_stderr
         if self._timer is not None or self.runs:
             self._new_head()
+        if run.recalled and not run.cancelled and isinstance(message, Failed) and message.skipped:
+            self._give_back(run)
         if run.cancelled:
             self._listener(run).node_cancelled(self, run)
         elif run.timed_out:

@@ -20,7 +20,7 @@ while_waiting: list[Callable[[int], None]] = []
 
 
 class Inbox:
-    """Reads the client's messages. `run` messages are queued in order, and a `cancel` takes effect when it is read."""
+    """Reads the client's messages. `run` messages are queued in order, and the others take effect at once."""
 
     def __init__(self, reader: int) -> None:
         self._reader = reader
@@ -96,6 +96,10 @@ class Inbox:
             waiting = ((run["task"], run.get("attempt", 0)) for run in self.runs if run["type"] == "run")
             if attempt == self.current or attempt in waiting:
                 self.cancelled.add(attempt)
+        elif kind == "recall":
+            for run in self.runs:
+                if (run.get("task"), run.get("attempt")) == (message["task"], message["attempt"]):
+                    run["recalled"] = True
         elif kind == "bye":
             self.over = True
         else:

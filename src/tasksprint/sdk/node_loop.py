@@ -1,8 +1,8 @@
 """The main loop of a node process, which reads `run` messages, calls the tasks and writes their outcomes.
 
 The client queues runs ahead, so that a node need not wait between two short tasks. Before each run, and whenever a task
-reads `self.cancelled`, the node polls its input for a `cancel` message. Each outcome is written immediately, because
-the next task in the queue may take a long time.
+reads `self.cancelled`, the node polls its input for `cancel` and `recall`. Each outcome is written immediately,
+because the next task in the queue may take a long time.
 """
 
 from __future__ import annotations
@@ -88,10 +88,12 @@ def serve(kind: type[Node]) -> None:
         ready["exit_ms"] = context.exit_ms
     gc.freeze()  # Existing objects live as long as the process, so the garbage collector need not scan them.
     if resumed is None:
-        context.send(json.dumps({**ready, "name": kind.__name__}) + "\n")
+        context.send(json.dumps({**ready, "name": kind.__name__, "recalls": True}) + "\n")
     for run in messages:
         inbox.current = attempt = (run["task"], run.get("attempt", 0))
-        if attempt in inbox.cancelled:
+        if "recalled" in run:
+            line = f'{{"type":"failed","task":{attempt[0]},"error":"recalled","skipped":true}}\n'
+        elif attempt in inbox.cancelled:
             line = _failed_line(attempt[0], "cancelled", "")
         else:
             line = run_task(tasks, run, context)

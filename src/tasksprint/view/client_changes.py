@@ -103,7 +103,7 @@ class GiveBack(Change, tag="give_back", frozen=True, gc=False):
 
     task: int
     attempt: int
-    # Whether a caller waits to cancel the task. The client then looks in its nodes' queues at once, and answers.
+    # Whether a caller waits to cancel the task. The client then answers in any case.
     is_recall: bool = False
 
 

@@ -8,8 +8,10 @@ In summary (docs/protocol.md has the details):
    names another task.
 3. ``cancel`` names an unanswered run. The node still answers that run, with ``failed``, or with ``done`` if the
    cancellation came too late. The client discards either answer.
-4. ``progress`` and ``checkpoint`` name the oldest unanswered run. ``log`` may come at any time.
-5. The node exits on ``bye`` or at the end of its input.
+4. ``recall`` goes only to a node whose ``ready`` offers it. If the node has not begun the run, it skips it, and answers
+   ``failed`` with ``skipped`` when its turn comes. Otherwise the run continues undisturbed.
+5. ``progress`` and ``checkpoint`` name the oldest unanswered run. ``log`` may come at any time.
+6. The node exits on ``bye`` or at the end of its input.
 
 Values are never decoded here. Each piece of a result stays the JSON text that the node wrote.
 """
@@ -133,6 +135,10 @@ def cancel(task: int, *, attempt: int = 0) -> bytes:
     return b'{"type":"cancel","task":%d,"attempt":%d}\n' % (task, attempt)
 
 
+def recall(task: int, attempt: int) -> bytes:
+    return b'{"type":"recall","task":%d,"attempt":%d}\n' % (task, attempt)
+
+
 def bye() -> bytes:
     return b'{"type":"bye"}\n'
 
@@ -146,6 +152,7 @@ class Ready(Struct, tag_field="type", tag="ready"):
     name: str = ""
     folders: str = ""  # If "lazy", the node creates each task's directory itself, when the task needs it.
     exit_ms: Count = 0  # How long the node asks to be given for exiting, if it is idle when it receives `bye`.
+    recalls: bool = False  # Whether the node understands `recall`, and reads its input before it begins each run.
 
 
 class Progress(Struct, tag_field="type", tag="progress"):
@@ -191,6 +198,7 @@ class Failed(Struct, tag_field="type", tag="failed"):
     trace: str = ""
     unfit: str = ""  # What the node's machine lacks (such as a package), if that is why the task failed.
     disk: bool = False  # Whether the task failed because the client's disk is full, read-only or broken.
+    skipped: bool = False  # Whether the run was recalled before it began.
 
 
 class FilePiece(Struct, frozen=True, gc=False):
@@ -454,6 +462,7 @@ __all__ = [
     "file_name_error",
     "hello",
     "quoted",
+    "recall",
     "run",
     "shortened",
 ]  # fmt: skip

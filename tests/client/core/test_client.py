@@ -10,7 +10,6 @@ from tests.client.harness import JOB, JOB_ID, ClientHarness, assign, piece, resu
 
 from tasksprint import limits
 from tasksprint.client.core import effects
-from tasksprint.client.core.held_up import HELD_UP_MS
 from tasksprint.view.client_changes import Cancel, Drop, GiveBack, JobEnded, JobInfo
 from tasksprint.view.operations import Done, Failed, Lost, NotReturned, Returned, Unreachable
 from tasksprint.wire import messages as wire
@@ -211,36 +210,19 @@ def test_only_tasks_that_have_not_started_are_handed_back() -> None:
     assert not harness.run()
 
 
-@pytest.mark.parametrize(
-    ("is_cancelled", "is_unstarted", "report"),
-    [
-        (False, False, NotReturned(JOB, 1, 1)),
-        (True, False, Returned(JOB, 1, 1)),
-        (True, True, Returned(JOB, 1, 1, is_unstarted=True)),
-    ],
-)
-def test_a_recall_of_a_task_at_a_node_is_answered_with_what_is_certain(is_cancelled, is_unstarted, report) -> None:
+@pytest.mark.parametrize("is_recall", [False, True])
+@pytest.mark.parametrize("side_effects", [False, True])
+@pytest.mark.parametrize("is_unstarted", [False, True])
+def test_a_task_at_a_node_is_handed_back_once_the_node_gives_it_up(is_recall, side_effects, is_unstarted) -> None:
     harness = ClientHarness(slots=1)
-    harness.join(assign(1))
+    harness.join(assign(1, side_effects=side_effects))
     (run,) = harness.run()
-    harness.view(GiveBack(JOB, 1, 1, is_recall=True))
-    assert harness.take(effects.RecallRun) == [effects.RecallRun(run.node, JOB, 1, 1)]
-    harness.client.run_recalled((JOB, 1, 1), harness.now, is_cancelled=is_cancelled, is_unstarted=is_unstarted)
-    assert harness.reported(type(report)) == [report]
-
-
-def test_a_task_in_the_queue_of_a_node_is_taken_back_only_behind_a_long_one() -> None:
-    harness = ClientHarness(slots=1)
-    harness.join(assign(1), assign(2), assign(3))
-    harness.client.slots.made(JOB, 100)
-    first, second, _ = harness.run()
-    harness.view(GiveBack(JOB, 1, 1), GiveBack(JOB, 3, 1))
-    harness.advance(HELD_UP_MS // 2)
-    harness.finish(first, result())
-    harness.advance(HELD_UP_MS)
-    assert not harness.take(effects.RecallRun)
-    harness.advance(HELD_UP_MS)
-    assert harness.take(effects.RecallRun) == [effects.RecallRun(second.node, JOB, 3, 1, needs_answer=False)]
+    harness.view(GiveBack(JOB, 1, 1, is_recall))
+    assert harness.take(effects.RecallRun) == [effects.RecallRun(run.node, JOB, 1, 1, not side_effects, is_recall)]
+    harness.client.run_not_recalled((JOB, 1, 1), harness.now)
+    assert harness.reported(NotReturned) == [NotReturned(JOB, 1, 1)]
+    harness.client.run_recalled((JOB, 1, 1), harness.now, is_unstarted=is_unstarted)
+    assert harness.reported(Returned) == [Returned(JOB, 1, 1, is_unstarted)]
 
 
 def test_an_attempt_whose_node_has_exited_is_not_reported_as_unstarted() -> None:

@@ -5,9 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
+from tasksprint.client.core.records import AttemptRecord
+from tasksprint.client.core.slots import HELD_UP_MS
 from tasksprint.view.client_changes import Assign, JobInfo
 from tasksprint.wire import messages as wire
 
@@ -26,6 +29,22 @@ def job(number: int) -> JobInfo:
 
 def tasks(number: int, count: int, cores: int = 1) -> list[Assign]:
     return [Assign(number, task, 1, "work", b"{}", 0, b"", (), 0, cores, False) for task in range(1, count + 1)]
+
+
+def timed(client: ClientCore) -> None:
+    """Let the client believe that the tasks of job 1 are very short."""
+    client.slots.made(AttemptRecord((1, 1, 1), tasks(1, 1)[0]), 10)
+
+
+def work(client: ClientCore, kind: type = effects.Run) -> list[Any]:
+    """Let every new node become ready, and return the effects of this kind."""
+    found = []
+    while taken := client.take():
+        found += [each for each in taken if isinstance(each, kind)]
+        for each in taken:
+            if isinstance(each, effects.StartNode):
+                client.node_ready(each.node, client.now_ms)
+    return found
 
 
 def started(client: ClientCore) -> list[int]:
@@ -136,7 +155,7 @@ def test_nothing_is_queued_behind_a_task_with_limited_memory() -> None:
     """A queued task would start under the previous task's memory limit."""
     first, limited, last = tasks(1, 3)
     client = a_client(1, job(1), first, msgspec.structs.replace(limited, memory=6), last)
-    client.slots.made(1, 10)
+    timed(client)
     sent: list[int] = []
 
     def run_effects() -> list[int]:
@@ -157,7 +176,7 @@ def test_nothing_is_queued_behind_a_task_with_limited_memory() -> None:
 
 def test_starting_node_gets_its_share_even_if_tasks_arrive_one_by_one() -> None:
     client = a_client(2, job(1), *tasks(1, 1))
-    client.slots.made(1, 10)
+    timed(client)
     client.take()
     client.node_ready(1, 0)
     sent = [each.assign.task for each in client.take() if isinstance(each, effects.Run)]
@@ -167,3 +186,35 @@ def test_starting_node_gets_its_share_even_if_tasks_arrive_one_by_one() -> None:
     assert sent == [1, 2, 3], "the other three tasks are left for the node that is still starting"
     client.node_ready(2, 0)
     assert {each.node for each in client.take() if isinstance(each, effects.Run)} == {2}
+
+
+@pytest.mark.parametrize(("changes", "sent"), [({}, 9), ({"name": "other"}, 1), ({"args": b"1" * 15_000}, 3)])
+def test_only_small_tasks_with_the_name_of_a_short_one_are_queued_at_a_node(changes: dict, sent: int) -> None:
+    client = a_client(1, job(1), *(msgspec.structs.replace(each, **changes) for each in tasks(1, 9)))
+    timed(client)
+    assert len(work(client)) == sent
+
+
+def test_the_queue_of_a_node_is_recalled_when_another_slot_stays_idle() -> None:
+    client = a_client(2, job(1), *tasks(1, 6))
+    timed(client)
+    runs = work(client)
+    client.advance(10 * HELD_UP_MS)
+    assert not work(client, effects.RecallRun), "both slots are busy"
+    for run in (run for run in runs if run.node == 1):
+        client.node_done(1, (1, run.assign.task, 1), 10 * HELD_UP_MS)
+    assert not work(client, effects.RecallRun)
+    assert client.slots.next_wake() == 11 * HELD_UP_MS
+    client.advance(11 * HELD_UP_MS)
+    queued = [run.assign.task for run in runs if run.node == 2][1:]
+    assert [each.task for each in work(client, effects.RecallRun)] == queued != []
+    assert client.slots.next_wake() is None
+
+
+def test_two_jobs_do_not_stop_each_others_new_nodes_for_a_gpu() -> None:
+    wanting = [msgspec.structs.replace(tasks(number, 1)[0], gpus=1) for number in (1, 2)]
+    client = a_client(2, job(1), job(2), *wanting)
+    client.slots.gpus = 1
+    assert started(client) == [1]
+    client.node_ready(1, 0)
+    assert [each.assign.job for each in client.take() if isinstance(each, effects.Run)] == [1]

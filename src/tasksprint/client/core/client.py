@@ -34,7 +34,6 @@ from tasksprint.client.core.change_assembler import ChangeAssembler
 from tasksprint.client.core.checkpoints import Checkpoints
 from tasksprint.client.core.done_report import InvalidResult, build_done_report
 from tasksprint.client.core.effects import Effect
-from tasksprint.client.core.held_up import HeldUpAttempts
 from tasksprint.client.core.reconciliation import (
     Abort,
     ForgetSuppliers,
@@ -112,7 +111,6 @@ class ClientCore:
         self._side_effects = SideEffects(self.session, self._effects)
         self.slots = Slots(slots, self._effects, self._side_effects, self._start_failed)
         self.checkpoints = Checkpoints(self._effects, self.results, self._report, self.slots.add)
-        self._held_up = HeldUpAttempts(self._running_before)
         # The live attempts that were at a node when it exited. They may have started, even if they wait again now.
         self._interrupted: set[AttemptId] = set()
         self._requests = FetchRequests(
@@ -126,8 +124,6 @@ class ClientCore:
     def take(self) -> list[Effect]:
         """Return the effects (I/O operations) that the client daemon must perform now, in order."""
         self._stop_overdue()
-        for attempt in filter(None, map(self.live, self._held_up.take_due(self.now_ms))):
-            self._effects.append(effects.RecallRun(attempt.node, *attempt.id, needs_answer=False))
         # Gather inputs before scheduling, so that an attempt whose inputs are already on this client starts without
         # waiting for the next call of `take`.
         is_more = self.input_tracker.step()
@@ -165,10 +161,11 @@ class ClientCore:
         self.session.advance(now_ms)
         self._requests.expire(now_ms)
         self.input_tracker.retry(now_ms)
+        self.slots.advance(now_ms)
 
     def next_wake(self) -> int:
         """Return the time at which `advance` must next be called."""
-        others = (self._requests, self._side_effects, self.input_tracker, self.checkpoints, self._held_up)
+        others = (self._requests, self._side_effects, self.input_tracker, self.checkpoints, self.slots)
         return min([self.session.next_wake(), *(wake for each in others if (wake := each.next_wake()) is not None)])
 
     # --- Connection to the coordinators ---
@@ -422,22 +419,20 @@ class ClientCore:
         # The steps of an actor can run nowhere else, and must keep their order.
         if attempt.state is not AttemptState.SENT and not attempt.assign.actor:
             self._return(attempt, is_unstarted=True)
-        elif is_recall:
-            self._effects.append(effects.RecallRun(attempt.node, *attempt.id))
         elif not attempt.assign.actor:
-            self._held_up.watch(attempt.id, self.now_ms)
+            self.slots.recall(attempt, needs_answer=is_recall)
+        elif is_recall:
+            self._report(NotReturned(*attempt.id))
 
-    def _running_before(self, attempt_id: AttemptId) -> AttemptId | None:
-        attempt = self.live(attempt_id)
-        return None if attempt is None else self.slots.running_before(attempt)
-
-    def run_recalled(self, attempt_id: AttemptId, now_ms: int, *, is_cancelled: bool, is_unstarted: bool) -> None:
-        """Answer a recall. `is_unstarted` says whether the node is certain to skip the run that was cancelled."""
+    def run_recalled(self, attempt_id: AttemptId, now_ms: int, *, is_unstarted: bool) -> None:
+        """Hand back an attempt that was taken from its node. `is_unstarted` says that the node will skip it."""
         self.now_ms = now_ms
-        attempt = self.live(attempt_id)
-        if attempt is not None and is_cancelled:
+        if (attempt := self.live(attempt_id)) is not None:
             self._return(attempt, is_unstarted=is_unstarted)
-        elif attempt is not None:
+
+    def run_not_recalled(self, attempt_id: AttemptId, now_ms: int) -> None:
+        self.now_ms = now_ms
+        if self.live(attempt_id) is not None:
             self._report(NotReturned(*attempt_id))
 
     def _return(self, attempt: AttemptRecord, *, at_once: bool = False, is_unstarted: bool = False) -> None:
@@ -522,7 +517,7 @@ class ClientCore:
         info = self.jobs[attempt.assign.job].info
         is_step = bool(attempt.assign.actor)
         if attempt.node and not is_step:
-            self.slots.made(info.job, result.run_us)
+            self.slots.made(attempt, result.run_us)
         try:
             report = build_done_report(attempt, result, info)
         except InvalidResult as error:

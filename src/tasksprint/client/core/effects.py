@@ -151,13 +151,14 @@ class CancelRun(BaseEffect, frozen=True, gc=False):
 
 
 class RecallRun(BaseEffect, frozen=True, gc=False):
-    """Cancel a task only if it is still queued at its node. The agent responds with `run_recalled`."""
+    """Take a task back if it is still queued at its node. The agent responds with `run_recalled` once it has."""
 
     node: int
     job: int
     task: int
     attempt: int
-    needs_answer: bool = True  # If false, the agent responds only if it has cancelled the run.
+    may_repeat: bool  # Whether the task has no side effects, so that a node may run it although it was taken back.
+    needs_answer: bool = False  # Whether the agent responds with `run_not_recalled` if it cannot do so at once.
 
 
 class SetNodeDeadline(BaseEffect, frozen=True, gc=False):

@@ -48,6 +48,7 @@ class AttemptRecord(Struct, eq=False):
     # lists these, so that the coordinators can verify them.
     made_of: dict[tuple[int, int, bytes], None] = {}
     node: int = 0
+    is_recalled: bool = False  # Whether its node was asked to give it back.
     since_ms: int = 0  # When the attempt was assigned or, once its inputs have arrived, when it became ready.
     waited_ms: int = 0  # How long the attempt waited for its inputs.
     progress: int = -1  # Progress in thousandths, or -1 if the node has reported none.
@@ -68,6 +69,7 @@ class NodeRecord(Struct, eq=False):
     cores: int  # The number of threads that the node's tasks may use. With 0, the node occupies no slot.
     ready: bool = False
     began: bool = False  # Whether the node has ever been ready.
+    has_run: bool = False  # Whether it was ever sent a task.
     # The attempts sent to the node, in the order in which it runs them.
     sent: dict[AttemptId, AttemptRecord] = {}
     taken: int = 0  # The number of slots that the node currently occupies.

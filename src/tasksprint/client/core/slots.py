@@ -1,8 +1,8 @@
 """Assigns ready attempts to node processes, within the client's slots.
 
-A slot is the right to run one node process. Jobs are served round-robin. Short tasks are queued on a node in advance,
-up to NODE_QUEUE tasks or about WINDOW_WORK_MS of work. A node runs its tasks in the order received, so only attempts
-that have not been sent yet can be handed back.
+A slot is the right to run one node process. Jobs are served round-robin. While a job's tasks are short, up to
+NODE_QUEUE of them are queued on a node in advance. The next task may be long after all. So the queued ones are recalled
+and handed back if the coordinators ask for them, or if a slot here has had nothing to run for HELD_UP_MS.
 
 An actor has a node of its own, and its steps never wait for a slot. They occupy slots only while they run.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 
 from msgspec import Struct, field
 
@@ -25,6 +26,12 @@ from tasksprint.wire import direct
 
 # Of this many nodes that are killed as they start, one counts as a failed start, in case the program exhausts memory.
 KILLED_STARTS = 4
+HELD_UP_MS = 50  # Ten times the work that a node's queue is expected to hold.
+# The `run` messages in a node's queue take about this much at most. A recall reaches a busy node only if it still fits
+# into the pipe, which has 64 KiB.
+QUEUED_BYTES = 40 * limits.KIB
+FRAMING_BYTES = 300  # About what a `run` message takes without its values, and what the path of an input file takes.
+NAMES_KEPT = 256  # The maximum size of `_JobQueue.timed`.
 
 
 class _JobQueue(Struct, eq=False):
@@ -37,6 +44,7 @@ class _JobQueue(Struct, eq=False):
     run_us: int = 0  # The moving average of the run time of a task, or 0 if unknown.
     # The number of short tasks to queue on a node in advance, so that the node never waits for the client.
     sent_ahead: int = 0
+    timed: set[str] = set()  # The names of the tasks that `run_us` covers. Other tasks are not queued in advance.
     killed_starts: int = 0  # The number of nodes that were killed from outside before they were ready.
 
 
@@ -61,6 +69,7 @@ class Slots:
         self._busy = 0  # The number of slots in use.
         self._now_ms = 0  # The time of the latest call to `schedule`.
         self._arrived: list[AttemptRecord] = []  # The attempts that became ready since the latest call to `schedule`.
+        self._recall_ms: int | None = None  # When to recall the nodes' queues, if a slot is idle beside them.
         self._next_node = 0
         self._nodes: dict[int, NodeRecord] = {}
         self._jobs: dict[int, _JobQueue] = {}
@@ -122,9 +131,18 @@ class Slots:
                 node.closing = len(node.sent) == 1
                 self._effects.append(effects.CancelRun(node.number, *attempt.id, at_once))
 
-    def made(self, job_number: int, run_us: int) -> None:
+    def recall(self, attempt: AttemptRecord, *, needs_answer: bool = False) -> None:
+        """Try to take back an attempt that was sent to a node."""
+        attempt.is_recalled = True
+        may_repeat = not attempt.assign.side_effects
+        self._effects.append(effects.RecallRun(attempt.node, *attempt.id, may_repeat, needs_answer))
+
+    def made(self, attempt: AttemptRecord, run_us: int) -> None:
         """Record the run time of a task, and update how many of the job's tasks are queued on a node in advance."""
-        job = self._jobs[job_number]
+        job = self._jobs[attempt.assign.job]
+        if len(job.timed) == NAMES_KEPT:
+            job.timed.clear()
+        job.timed.add(attempt.assign.name)
         mean = job.run_us or run_us
         job.run_us = (7 * mean + run_us) // 8 or 1
         job.sent_ahead = min(limits.NODE_QUEUE - 1, limits.WINDOW_WORK_MS * 100 // job.run_us)
@@ -141,12 +159,6 @@ class Slots:
         """Return the number of the job's tasks that wait for a node, or 0 if its tasks are not short."""
         known = self._jobs[job]
         return len(known.ready) if known.sent_ahead else 0
-
-    def running_before(self, attempt: AttemptRecord) -> AttemptId | None:
-        """If the attempt is queued at a node, return the one that the node is running."""
-        node = self._nodes.get(attempt.node) if attempt.state is AttemptState.SENT else None
-        first = None if node is None else next(iter(node.sent), None)
-        return None if first == attempt.id else first
 
     def without_node(self) -> list[int]:
         """Return the jobs whose tasks are waiting for the job's first node to start, rather than for a free slot."""
@@ -221,7 +233,7 @@ class Slots:
 
     def _requeue(self, attempt: AttemptRecord) -> None:
         if attempt.state is AttemptState.SENT:
-            attempt.state, attempt.node = AttemptState.READY, 0
+            attempt.state, attempt.node, attempt.is_recalled = AttemptState.READY, 0, False
             if not attempt.assign.actor:
                 self._queue(attempt).appendleft(attempt)
             self.needs_scheduling = True
@@ -257,6 +269,28 @@ class Slots:
             else:
                 idle_turns += 1
             self._turn.rotate(-1)
+        if not self._has_idle_slot() or not any(map(_queued, self._nodes.values())):
+            self._recall_ms = None
+        elif self._recall_ms is None:
+            self._recall_ms = now_ms + HELD_UP_MS
+
+    def _has_idle_slot(self) -> bool:
+        """Return whether a slot is neither in use, nor meant for a node that is starting."""
+        if self._busy >= self.slots:
+            return False
+        return self._busy + sum(node.cores for node in self._nodes.values() if not node.ready) < self.slots
+
+    def next_wake(self) -> int | None:
+        return self._recall_ms
+
+    def advance(self, now_ms: int) -> None:
+        """Recall the tasks that are held up in the queues of nodes, and stop treating their jobs' tasks as short."""
+        if self._recall_ms is not None and self._recall_ms <= now_ms:
+            self._recall_ms = None
+            for node in self._nodes.values():
+                for attempt in _queued(node):
+                    self._jobs[node.job].timed.discard(attempt.assign.name)
+                    self.recall(attempt)
 
     def _schedule_actor(self, actor: HostedActor) -> None:
         """Send the actor's next step to its node, or start or stop that node."""
@@ -303,7 +337,7 @@ class Slots:
                 self._start_node(job, cores=0)
         if not job.ready or not may_begin(job.ready[0]):
             return False
-        cores, gpus = max(1, min(job.ready[0].assign.cores, self.slots)), min(job.ready[0].assign.gpus, self.gpus)
+        cores, gpus = self._shape(job.ready[0])
         nodes = [n for n in job.nodes.values() if n.cores == cores and len(n.gpus) == gpus]
         node = next((n for n in nodes if n.ready and not n.sent), None)
         if node is not None and self._busy + cores <= self.slots:
@@ -336,7 +370,9 @@ class Slots:
             return False
         while sent < share and len(best.sent) <= job.sent_ahead and may_begin(job.ready[0]):
             assign = job.ready[0].assign
-            if assign.cores != 1 or assign.memory or assign.gpus != gpus:
+            if assign.cores != 1 or assign.memory or assign.gpus != gpus or assign.name not in job.timed:
+                break
+            if not _fits_queue(job.ready[0], len(best.sent)):
                 break
             self._send(best, job.ready)
             sent += 1
@@ -358,7 +394,7 @@ class Slots:
         holders = [node for node in self._nodes.values() if node.gpus] if count else []
         taken = {each for node in holders for each in node.gpus}
         free = [each for each in range(self.gpus) if each not in taken]
-        idle = [node for node in holders if node.ready and not node.sent and not node.actor]
+        idle = [node for node in holders if node.ready and not (node.sent or node.actor or self._is_awaited(node))]
         if len(free) + sum(len(node.gpus) for node in idle) < count:
             return None
         while len(free) < count:
@@ -366,6 +402,18 @@ class Slots:
             self._stop_node(self._jobs[node.job].nodes.pop(node.number))
             free += node.gpus
         return tuple(sorted(free)[:count])
+
+    def _is_awaited(self, node: NodeRecord) -> bool:
+        """Return whether the node was started for its job's next task, and has not run any yet.
+
+        Two jobs would otherwise stop each other's new nodes for ever.
+        """
+        waiting = self._jobs[node.job].ready
+        return not node.has_run and bool(waiting) and self._shape(waiting[0]) == (node.cores, len(node.gpus))
+
+    def _shape(self, attempt: AttemptRecord) -> tuple[int, int]:
+        """Return the cores and the GPUs of a node that can run the attempt."""
+        return max(1, min(attempt.assign.cores, self.slots)), min(attempt.assign.gpus, self.gpus)
 
     def _start_node(self, job: _JobQueue, cores: int, gpus: tuple[int, ...] = (), actor: int = 0) -> NodeRecord:
         self._next_node += 1
@@ -388,12 +436,27 @@ class Slots:
         attempt.state, attempt.node = AttemptState.SENT, node.number
         assign = attempt.assign
         if not node.sent:
-            node.taken = node.cores
+            node.taken, node.has_run = node.cores, True
             self._busy += node.taken
         node.sent[attempt.id] = attempt
         self._side_effects.sent(attempt)
         times = (attempt.waited_ms, self._now_ms - attempt.since_ms)
         self._effects.append(effects.Run(node.number, assign, inputs, attempt.checkpoint, *times))
+
+
+def _queued(node: NodeRecord) -> list[AttemptRecord]:
+    """Return the live attempts behind the one that the node is running, except those that are recalled already."""
+    return [it for it in islice(node.sent.values(), 1, None) if it.state is AttemptState.SENT and not it.is_recalled]
+
+
+def _fits_queue(attempt: AttemptRecord, count: int) -> bool:
+    """Return whether `count` messages as long as this attempt's stay within QUEUED_BYTES."""
+    left = QUEUED_BYTES // count - FRAMING_BYTES - len(attempt.assign.args)
+    for each in attempt.inputs.values():
+        left -= FRAMING_BYTES if each.piece.is_file else each.piece.size + FRAMING_BYTES // 10
+        if left < 0:
+            break
+    return left >= 0
 
 
 def _accepts_more_tasks(node: NodeRecord) -> bool:
@@ -402,7 +465,7 @@ def _accepts_more_tasks(node: NodeRecord) -> bool:
     No task may be queued behind a task that has a memory limit, because the queued task would start before that limit
     is lifted.
     """
-    if node.closing or not node.sent:
+    if node.closing or not node.sent or next(reversed(node.sent.values())).is_recalled:
         return False
     # Checking the first task is enough, because `_queue_ahead` never queues a task that has a memory limit.
     return not next(iter(node.sent.values())).assign.memory

@@ -238,6 +238,12 @@ class JobLogs:
             if begun is not None:
                 logs.times.ran(*begun, STOPPED, self._clock())
 
+    def skipped(self, attempt: AttemptId) -> None:
+        """Forget an attempt that was taken back from the queue of its node."""
+        job, task, number = attempt
+        if job in self._logs:
+            self._logs[job].tasks.forget(task, number)
+
     def fetched(self, piece: PieceId, address: str, size: int, took_s: float) -> None:
         """Record how long it took to fetch a piece. Only pieces too large for a single message are recorded."""
         job, task, attempt, _ = piece

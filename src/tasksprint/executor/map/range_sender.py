@@ -9,7 +9,6 @@ An item belongs either to the queue or to one task. It returns to the front of t
 
 - Its range has stopped early, because the range reached its time limit or its results became too large.
 - Its range is held up by a slow item, or has crashed. The range's journal shows which items have not started.
-- Its task is queued behind a slow task on a local node, while another worker is idle.
 - The item must be retried. It is then sent in a task of its own, and the cluster handles any further retries.
 """
 
@@ -68,8 +67,6 @@ class RangeSender:
         self._queue: deque[Item | Call[Any]] = deque()
         self._window_used = 0
         self._journal_numbers = itertools.count(1)
-        # How many times `_take_back_queued` has cancelled and resent waiting tasks since the last task that succeeded.
-        self._take_backs = 0
         self._is_send_scheduled = self._is_watching = False
 
     # --- Any thread ---
@@ -242,7 +239,6 @@ class RangeSender:
         if end is not None and end.state == "done" and error is None:
             took_s = float(end.values.get("took_s", math.inf))
             call.group.sizer.measure(count, took_s, end.size, self.workers)
-            self._take_backs = 0
         if call.cancelled():
             self._close_task(call, items)
         elif not call.journal:
@@ -311,7 +307,7 @@ class RangeSender:
     # --- The session's thread: tasks that are held up, or have crashed ---
 
     async def _watch(self) -> None:
-        """Periodically requeue items that are stuck behind a slow item or task, while any `map` task is in flight."""
+        """Periodically requeue items that are stuck behind a slow item, while any `map` task is in flight."""
         pause_s = due_s = 0.0
         while self._sent:
             await asyncio.sleep(self._limit_s / CHECKS_PER_LIMIT)
@@ -323,7 +319,6 @@ class RangeSender:
             # On a remote cluster, wait four times as long before treating a task as slow. Reading the task's journal
             # file is costly there, and the task may merely be queued behind other tasks.
             before_s = now_s - self._limit_s * (1 if self._job.is_local else 4)
-            self._take_back_queued(now_s)
             ranges = {it.journal: it for it in self._ranges if it.sent_s < before_s and it.task and it.end is None}
             if not ranges:
                 pause_s = 0.0
@@ -334,22 +329,6 @@ class RangeSender:
                     self._journals.read(dict.fromkeys(ranges, False), partial(self._split_off_slow_item, ranges))
                 )
         self._is_watching = False
-
-    def _take_back_queued(self, now_s: float) -> None:
-        """Cancel and resend the tasks that a local node has queued behind a slow task, if another worker is idle."""
-        running, cancellation = self._runner.by_task, self._runner.cancellation
-        if not self._job.is_local or len(running) > range_sizes.FULL * self.workers:
-            return
-        started = itertools.islice(filter(cancellation.has_started, list(running.values())), self.workers)
-        if not 0 < len(list(started)) < self.workers:
-            return
-        # Each time that tasks are resent, double the time that a task must have waited before it is resent. The tasks
-        # may be waiting for a reason that resending does not fix, such as a call that occupies several cores.
-        before_s = now_s - self._limit_s * 2**self._take_backs
-        if queued := [call for call in self._sent if call.sent_s < before_s and not cancellation.has_started(call)]:
-            self._take_backs += 1
-            # Cancel in reverse order, because each task's items return to the front of the queue.
-            cancellation.cancel_soon(queued[::-1])
 
     def _split_off_slow_item(self, ranges: dict[str, ItemsCall], journal: str, found: list[Any]) -> None:
         """Take all other items away from a task that is stuck on one slow item.

@@ -81,7 +81,8 @@ async def serve_node(process: Process, make: Callable[[], Tasks]) -> int:
         # In three of four jobs, the node creates a task's directory itself when it needs one. In the others, the client
         # creates a directory for each task.
         makes_folders = sum(hello.job.encode()) % 4
-        await process.write(json.dumps({**ready, "folders": "lazy" if makes_folders else ""}).encode() + b"\n")
+        features = {"folders": "lazy" if makes_folders else "", "recalls": sum(hello.job.encode()) % 5 > 0}
+        await process.write(json.dumps(ready | features).encode() + b"\n")
         return await _Node(process, hello.job, tasks).serve()
     except ProgramError as error:
         process.write_stderr(str(error))
@@ -93,6 +94,7 @@ class _Node:
         self._process, self._job_id, self._tasks = process, job_id, tasks
         self._runs: deque[ClientLine] = deque()
         self._cancelled: set[tuple[int, int]] = set()
+        self._recalled: set[tuple[int, int]] = set()
         self._over = False
 
     async def serve(self) -> int:
@@ -103,7 +105,10 @@ class _Node:
             if self._over:
                 return 0
             run = self._runs.popleft()
-            if (run.task, run.attempt) in self._cancelled:
+            if (run.task, run.attempt) in self._recalled:
+                self._process.world.counters.hit("run recalled")
+                line = b'{"type":"failed","task":%d,"error":"recalled","skipped":true}\n' % run.task
+            elif (run.task, run.attempt) in self._cancelled:
                 line = failed(run.task, "cancelled")
             else:
                 self._begin(run)
@@ -139,6 +144,8 @@ class _Node:
             self._runs.append(message)
         elif message.type == "cancel":
             self._cancelled.add((message.task, message.attempt))
+        elif message.type == "recall":
+            self._recalled.add((message.task, message.attempt))
         else:
             self._over = True
 
