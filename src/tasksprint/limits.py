@@ -152,8 +152,10 @@ UNWRITTEN_BYTES: Final = 16 * MIB
 # Pieces are hashed in blocks (leaves) of this size. Never change the size, because stored digests depend on it.
 LEAF_BYTES: Final = 64 * KIB
 LINK_BUFFER_BYTES: Final = 16 * MIB  # The maximum size of one connection's send buffer.
-# No more tasks are placed on a client once the arguments of its attempts exceed this size.
+# No more tasks are placed on a client once the arguments of its attempts exceed this size. While it has free slots,
+# the second limit applies.
 ASSIGNED_BYTES: Final = 2 * MIB
+ASSIGNED_MAX_BYTES: Final = LINK_BUFFER_BYTES // 2
 # A scheduler can publish values to the processes that follow its job. The latest values are kept, up to this total
 # size.
 PUBLISHED_BYTES: Final = 256 * KIB

@@ -7,11 +7,10 @@ from typing import Any
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view.clients import clients
 from tasksprint.view.operations import CancelJob
 from tasksprint.view.placement import placement
 from tasksprint.view.state.cluster_state import NO_JOB, ApplyError
-from tasksprint.view.tasks import tasks
+from tasksprint.view.tasks import speculation, tasks
 
 
 @pytest.fixture
@@ -39,9 +38,11 @@ def test_an_error_in_a_report_blames_the_reports_job(
 
 
 def test_an_error_after_a_loop_over_all_jobs_blames_none(stage: ViewHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(clients, "reclaim_for", broken)
+    stage.start(1, task(2))
+    stage.join("b")
+    monkeypatch.setattr(speculation, "check_slow_tasks", broken)
     with pytest.raises(ApplyError) as raised:
-        stage.join("b")
+        stage.tick("a", "b")
     assert raised.value.job == NO_JOB
 
 

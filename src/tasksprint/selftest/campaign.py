@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tasksprint.limits import ELECTION_MS
 from tasksprint.selftest import seeds as campaign
+from tasksprint.selftest.checkers.idle_slots import IdleSlotChecker
 from tasksprint.selftest.checkers.progress import ProgressChecker
 from tasksprint.selftest.paxos_only.agreement import PaxosSimulation
 from tasksprint.selftest.plant_registry import ABOUT, AGREEMENT, EXECUTOR
@@ -18,17 +19,20 @@ from tasksprint.selftest.plants import planted
 from tasksprint.selftest.scenarios.busy_cluster import BusyCluster
 from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
 from tasksprint.selftest.scenarios.executor_cluster import ExecutorCluster
+from tasksprint.selftest.scenarios.uneven_cluster import UnevenCluster
 from tasksprint.selftest.scenarios.upgrade import UpgradedCluster
 from tasksprint.selftest.seeds import Build, Scenario, SeedOutcome, Totals
+from tasksprint.selftest.workloads.uneven import UNEVEN
 from tasksprint.sim.participants.coordinators import SimulatedCoordinator
 from tasksprint.sim.runtime.world import MS_US, World
 
 # The percentage of seeds that run each scenario.
 SCENARIOS: dict[type[PaxosSimulation | CheckedCluster], int] = {
-    PaxosSimulation: 52,
+    PaxosSimulation: 46,
     BusyCluster: 37,
     ExecutorCluster: 8,
     CheckedCluster: 3,
+    UnevenCluster: 6,
 }
 LATENCIES_PER_ELECTION = (
     10  # The election timeout must be at least this many times the one-way latency between machines.
@@ -41,6 +45,8 @@ def build(world: World) -> PaxosSimulation | CheckedCluster:
     """
     if EXECUTOR in world.about:
         return ExecutorCluster(world)
+    if UNEVEN in world.about:
+        return UnevenCluster(world)
     if world.about:
         return PaxosSimulation(world) if AGREEMENT in world.about else CheckedCluster(world)
     return Random(f"world {world.seed}").choices(list(SCENARIOS), list(SCENARIOS.values()))[0](world)
@@ -70,6 +76,8 @@ def set_election_timeout(simulation: PaxosSimulation | CheckedCluster, election_
         for checker in simulation.watch.checkers:
             if isinstance(checker, ProgressChecker):
                 checker.pause_us = checker.pause_us * election_ms // ELECTION_MS
+            elif isinstance(checker, IdleSlotChecker):
+                checker.idle_us = checker.idle_us * election_ms // ELECTION_MS
     for machine in (simulation.hosts if isinstance(simulation, PaxosSimulation) else simulation.coordinators).values():
         machine.members = replace(machine.members, election_ms=election_ms)
         if isinstance(machine, SimulatedCoordinator):

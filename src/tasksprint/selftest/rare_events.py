@@ -61,6 +61,7 @@ EXPECTED: dict[str, str] = {
     "task run again": "a lost result was recomputed",
     "job nondeterministic": "a recomputed result differed from the original",
     "task slow": "a task ran on a machine that is much slower than the others",
+    "run recalled": "a task was taken back from the queue of a node",
     "third attempt": "a task ran for the third time",
     "result lost": "a client lost a stored result",
     "result damaged": "a byte of a result file was corrupted",

@@ -296,5 +296,5 @@ def sleeping_queues(state: ClusterState) -> Iterator[str]:
             if sorted([*of_job.awake, *of_job.asleep]) != sorted({need.group for need in of_job.queues}):
                 yield f"job {number}: the awake and sleeping groups do not match its queues"
             for need in [need for need in of_job.queues if need.group in of_job.asleep]:
-                if any(capacity.has_capacity(client, kind) and capacity.eligible(client, need) for client in known):
+                if any(capacity.has_capacity(state, it, kind) and capacity.eligible(it, need) for it in known):
                     yield f"job {number}: the queue for {need} sleeps, although a client has capacity for it"

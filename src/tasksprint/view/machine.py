@@ -502,6 +502,7 @@ def begin_rules(state: ClusterState, operation: NewRules) -> None:
         return
     before, state.rules = state.rules, state.rulebook.at(operation.version)
     earlier_rules.convert(state, before)
+    state.stale_capacity.update(dict.fromkeys(state.live_clients))  # The rules decide which clients have capacity.
     state.note("rules", operation.version)
 
 

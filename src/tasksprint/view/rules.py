@@ -112,6 +112,9 @@ class Rules:
     paces_upload_parts: bool = _since(9)  # A job has only a few of the cached parts of its uploads assigned at a time.
     follows_pending_inputs: bool = _since(9)  # An input that is still being computed attracts the tasks that need it.
 
+    # --- Version 10 (release 0.7) ---
+    feeds_idle_slots: bool = _since(10)  # Each tick moves queued tasks to all clients that have room for them.
+
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""
         return limit if self.defers_work else UNLIMITED

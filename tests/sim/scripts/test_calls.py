@@ -31,7 +31,8 @@ def draw():
 def test_a_call_runs_again_when_its_machine_dies(simulate):
     def script(ex):
         logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(9))
-        assert ex.submit(lambda: event("started") or 1).result() == 1
+        # The call may start before the leader knows that its context is stored, and only then does it count as running.
+        assert ex.submit(lambda: time.sleep(1) or event("started") or 1).result() == 1
         ex.shutdown()
         (record,) = handler.buffer
         assert "restarts, because the client client" in record.getMessage() and "2 more of its" in record.getMessage()
@@ -172,3 +173,20 @@ def test_a_generator_that_yields_other_items_after_a_failure_fails_its_stream(si
             next(stream)
 
     simulate(script, {"received": kill_nodes("pausing")})
+
+
+@pytest.mark.parametrize(("clients", "slots"), [(3, 4), (1, 3)])
+def test_calls_keep_all_slots_busy_and_start_once(simulate, clients, slots):
+    def script(ex, workers):
+        def nap(seconds, _data):
+            event("nap")
+            time.sleep(seconds)
+
+        data = ex.put(bytes(100))
+        ex.submit(nap, 0, data).result()  # The clients now expect such calls to be short.
+        began = time.monotonic()
+        for call in [ex.submit(nap, 3 * (n < 2 * workers), ex.submit(int) if n % 2 else data) for n in range(60)]:
+            call.result()
+        assert time.monotonic() - began < 7.5
+
+    assert simulate(script, {}, clients=clients, slots=slots, workers=clients * slots) == ["nap"] * 61

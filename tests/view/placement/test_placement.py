@@ -8,7 +8,6 @@ import pytest
 from tests.view.stage import FakeClient, ViewHarness, task
 
 from tasksprint import limits
-from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.operations import Leave, Returned
 from tasksprint.view.placement import gpu_labels, placement
 
@@ -213,22 +212,6 @@ def test_a_lost_replica_is_replaced() -> None:
     assert len(stage.job().tasks[1].attempts) == 2
 
 
-def test_queued_tasks_move_to_a_client_that_joins() -> None:
-    stage = ViewHarness()
-    client = stage.join("a", slots=4)
-    job = stage.submit()
-    stage.start(job, *[task(number) for number in range(1, 9)])
-    client.poll()
-    newcomer = stage.join("b", slots=4)
-    asked = [change for change in client.poll() if isinstance(change, GiveBack)]
-    assert [change.task for change in asked] == [8, 7, 6, 5], "a fair share is requested, newest first"
-    for change in asked:
-        del client.attempts[job, change.task]
-    client.report(*[Returned(job, change.task, change.attempt) for change in asked])
-    assert newcomer.numbers() == [5, 6, 7, 8]
-    assert all(one.tries == 0 for one in stage.job().tasks.values())
-
-
 def test_a_task_goes_to_a_client_with_enough_memory() -> None:
     stage = ViewHarness()
     small, large = stage.join("a", memory=1 << 30), stage.join("b", memory=8 << 30)
@@ -324,15 +307,17 @@ def test_no_attempts_are_taken_back_while_tasks_are_unassigned() -> None:
     assert not client.asked
 
 
-def test_the_argument_bytes_assigned_to_a_client_are_limited() -> None:
+@pytest.mark.parametrize(("slots", "wanted"), [(2, 3), (6, 6), (20, 10)])
+def test_the_argument_bytes_assigned_to_a_client_are_limited(slots: int, wanted: int) -> None:
+    """The limit is higher for tasks that fill a free slot."""
     stage = ViewHarness()
-    client = stage.join("a", slots=8)
+    client = stage.join("a", slots=slots)
     job = stage.submit()
-    for number in range(1, 7):
+    for number in range(1, 13):
         stage.start(job, task(number, args=b"x" * 900_000))
-    assert counts(client) == [3]
+    assert counts(client) == [wanted]
     client.done(1)
-    assert counts(client) == [3]
+    assert counts(client) == [wanted]
 
 
 def test_a_task_waits_for_a_client() -> None:

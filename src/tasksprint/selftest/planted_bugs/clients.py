@@ -1,12 +1,16 @@
-"""Planted bugs in how clients handle full disks and retained outputs."""
+"""Planted bugs in how clients handle full disks and retained outputs, and in how their slots are kept busy."""
 
 from __future__ import annotations
 
 from tasksprint.client import effect_errors
+from tasksprint.client.core.slots import Slots
+from tasksprint.programs.node_process import NodeProcess
 from tasksprint.sdk import machine_faults
 from tasksprint.selftest.plant_registry import CLUSTER, plant
+from tasksprint.selftest.workloads.uneven import UNEVEN
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.view.jobs import retained_outputs
+from tasksprint.view.placement import idle_slots
 
 
 @plant("single_try", "clients' disks full", "client sick")
@@ -20,3 +24,21 @@ def full_disk_costs_a_try(patch: Patch) -> None:
 def removed_outputs_stay(patch: Patch) -> None:
     """Clients are not notified when their retained outputs are removed."""
     patch.set(retained_outputs, "drop_copy", lambda world, client, number: client.keeps.pop(number, None))
+
+
+@plant(UNEVEN)
+def queues_never_move(patch: Patch) -> None:
+    """A task that is queued on a busy client is not moved to an idle one."""
+    patch.set(idle_slots, "feed", lambda state: None)
+
+
+@plant(UNEVEN)
+def nodes_keep_their_queues(patch: Patch) -> None:
+    """A task that is queued at a node cannot be taken back."""
+    patch.set(NodeProcess, "recall", lambda node, task, attempt, may_repeat: False)
+
+
+@plant(UNEVEN)
+def own_slots_stay_idle(patch: Patch) -> None:
+    """A client leaves tasks in the queue of one node while another node has nothing to run."""
+    patch.set(Slots, "_has_idle_slot", lambda slots: False)

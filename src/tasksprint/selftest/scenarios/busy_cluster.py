@@ -22,8 +22,8 @@ FEATURES = {  # For each fault or feature, the probability in thousandths that a
     "result damaged": 200, "crash within an answer": 100, "cut off when early": 100, "firewall": 100,
 }  # fmt: skip
 # The test schedulers that this scenario can run. `heavy` and `extreme` are left out because they transfer megabytes,
-# and `listener` because it needs a process that sends it messages.
-SCRIPTS = sorted(set(ALL_SCRIPTS) - {"heavy", "extreme", "listener"})
+# `listener` because it needs a process that sends it messages, and `uneven` because it has a scenario of its own.
+SCRIPTS = sorted(set(ALL_SCRIPTS) - {"heavy", "extreme", "listener", "uneven"})
 # Test schedulers whose tasks have prerequisites. Each run includes one of them, since transferring results exercises
 # most client states.
 WITH_INPUTS = ("shuffle", "declared_chain")

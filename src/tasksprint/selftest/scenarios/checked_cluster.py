@@ -19,6 +19,7 @@ from tasksprint.limits import MIB
 from tasksprint.selftest import plant_registry
 from tasksprint.selftest.checkers.all_of_clusters import cluster_checkers
 from tasksprint.selftest.checkers.digests import DigestChecker
+from tasksprint.selftest.checkers.idle_slots import IdleSlotChecker
 from tasksprint.selftest.checkers.leftovers import leftovers
 from tasksprint.selftest.checkers.relays import RelayChecker
 from tasksprint.selftest.faults.client_disk_full import FullDisks
@@ -115,7 +116,7 @@ class CheckedCluster(SimulatedCluster):
         return (3, 3, 3, 3, 5, 1)[self.world.between(0, 5)]
 
     def _checkers(self) -> list[Checker]:
-        return cluster_checkers()
+        return [*cluster_checkers(), IdleSlotChecker(lambda: self.clients)]
 
     def _populate(self) -> None:
         """Create the clients, the jobs and the other participants."""

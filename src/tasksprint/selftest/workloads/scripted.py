@@ -16,11 +16,12 @@ from tasksprint.selftest.workloads.extreme_output import ILLEGAL_ANSWERS, ILLEGA
 from tasksprint.selftest.workloads.scheduler_program import ProtocolEvent, serve_scheduler
 from tasksprint.selftest.workloads.script import ScriptBase, ScriptEvent
 from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, run_node
+from tasksprint.selftest.workloads.uneven import NAP
 from tasksprint.sim.faults.program_faults import FOR_EVER_US
 from tasksprint.sim.runtime.job_programs import NodeFailure
 from tasksprint.sim.runtime.node_program import ClientLine, TaskOutcome, failed, serve_node
 from tasksprint.sim.runtime.processes import Process
-from tasksprint.sim.runtime.world import Violation
+from tasksprint.sim.runtime.world import MS_US, Violation
 from tasksprint.view.operations import AnyAction, Fail, Finish, JobSpec, KillTask, Publish, Release, SetTimer, StartTask
 
 Rows = list[tuple[int, AnyAction]]  # Pairs of an event's sequence number and an action that answers it.
@@ -43,7 +44,7 @@ class ScriptedPrograms:
 class ScriptedTasks:
     names = (
         "square", "again", "step", "map", "reduce", "merge", "after", "fail", "flaky", "noise", "extreme", "illegal",
-        "bulk", "filed", "last", "vote", "save", "endless",
+        "bulk", "filed", "last", "vote", "save", "endless", NAP,
     )  # fmt: skip
 
     def __init__(self, process: Process) -> None:
@@ -54,6 +55,8 @@ class ScriptedTasks:
         length_us = world.exponential(self._process.task_us())
         if run.name == "last":
             length_us += world.between(0, self._process.behaviour.last_us)
+        if run.name == NAP:
+            length_us = json.loads(bytes(run.args)) * MS_US + world.between(50, 500)
         if run.name == "endless":
             length_us = FOR_EVER_US
         said = b""

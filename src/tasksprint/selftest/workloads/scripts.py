@@ -19,6 +19,7 @@ from tasksprint.selftest.workloads.edge_case_scripts import LATER_SCRIPTS, LIMIT
 from tasksprint.selftest.workloads.extreme_output import extreme_pieces
 from tasksprint.selftest.workloads.script import ScriptBase, ScriptEvent
 from tasksprint.selftest.workloads.script import text as text
+from tasksprint.selftest.workloads.uneven import UNEVEN, Uneven
 from tasksprint.sim.runtime.job_programs import NodeFailure
 from tasksprint.view.operations import AnyAction, Fail, Finish, KillTask, Release, SetTimer, StartTask
 
@@ -262,7 +263,7 @@ SCRIPTS: dict[str, type[ScriptBase]] = {
     "hopeless": FailsItself,
     **ODD_SCRIPTS,
 }
-ALL_SCRIPTS: dict[str, type[ScriptBase]] = {**SCRIPTS, **LATER_SCRIPTS, LIMITED: Limited}
+ALL_SCRIPTS: dict[str, type[ScriptBase]] = {**SCRIPTS, **LATER_SCRIPTS, LIMITED: Limited, UNEVEN: Uneven}
 
 
 # --- computing the expected answer --------------------------------------------------------------------------

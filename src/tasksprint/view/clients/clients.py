@@ -1,25 +1,23 @@
-"""Starts and ends the sessions of clients, and moves queued attempts from busy clients to idle ones.
+"""Starts and ends the sessions of clients.
 
 A client that registers may list results that it stored in an earlier session. Those that are still needed are reused.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import islice
 
 from tasksprint.basics.names import ONLY
+from tasksprint.legacy.view import earlier_balance
 from tasksprint.limits import CLIENT_DEATHS, CLIENTS_REMEMBERED
-from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import events, retained_outputs
 from tasksprint.view.operations import Held, Leave, Offer, Register
-from tasksprint.view.placement import backoff, capacity, placement
-from tasksprint.view.placement.task_queues import ONE_SLOT, need_of, tasks_wait
+from tasksprint.view.placement import backoff
 from tasksprint.view.results import checkpoints, result_copies
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Attempt, Client, JobState, process_of
+from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Client, JobState, process_of
 from tasksprint.view.tasks import attempts, dependencies, restarts, suspects, tasks, time_limits
 from tasksprint.view.tasks.reports import session, smallest_window
 from tasksprint.view.vocabulary import DIED, EXPIRED, LEFT, NEW_PROCESS
@@ -82,8 +80,8 @@ def register(state: ClusterState, operation: Register) -> None:
             tasks.resume(state, job, task, client, running.attempt)
     state.current_job = NO_JOB
     events.clients_changed(state, "client_joined", client.id)
-    if not tasks_wait(state, READY):
-        reclaim_for(state, client, QueueSurvey(state))
+    if not state.rules.feeds_idle_slots:
+        earlier_balance.joined(state, client)
 
 
 def required_label(labels: list[str]) -> str:
@@ -255,94 +253,3 @@ def holder_lost(state: ClusterState, job: JobState, task_number: int) -> None:
             # A client may have registered with a copy of the result since it was lost, so update the result's
             # consumers.
             dependencies.settle(state, job, task)
-
-
-# --- moving queued attempts to idle clients ---------------------------------------------------------
-
-
-class QueueSurvey:
-    """The clients that have more ready attempts than slots, sorted by load with the highest first.
-
-    The list is built once and reused for every idle client. There may be a thousand idle clients and no work to move,
-    so scanning all clients for each of them would be wasteful.
-    """
-
-    def __init__(self, state: ClusterState) -> None:
-        self.slots = self.ready = 0
-        self.loaded: list[Client] = []
-        if capacity.busiest(state) is None:
-            return
-        live = [state.clients[client_id] for client_id in state.live_clients]
-        self.slots = sum(client.slots for client in live)
-        self.ready = sum(client.ready for client in live)
-        loaded = [client for client in live if client.ready > client.slots]
-        self.loaded = sorted(loaded, key=lambda client: (-capacity.load(client, READY), client.id))
-
-
-def reclaim_for(state: ClusterState, newcomer: Client, queues: QueueSurvey) -> None:
-    """Ask overloaded clients to give back enough queued attempts for `newcomer` to get its fair share."""
-    if not queues.loaded or not newcomer.slots:
-        return
-    wanted = min(queues.ready * newcomer.slots // queues.slots - newcomer.ready, newcomer.window)
-    for client in queues.loaded.copy():
-        if wanted <= 0:
-            return
-        if client is not newcomer:
-            share = max(queues.ready * client.slots // queues.slots, client.slots)
-            most = min(wanted, client.ready - share)
-            asked = reclaim_from(state, client, newcomer, most)
-            wanted -= asked
-            if not asked and most > 0 and all(one.asked_back for one in ready_attempts(client)):
-                queues.loaded.remove(client)
-
-
-def balance(state: ClusterState) -> None:
-    """Ask the busiest client to give back queued attempts, as many as the least loaded client has free slots."""
-    full = capacity.busiest(state)
-    if full is None:
-        return
-    number = next(number for number, assigned in reversed(full.attempts.items()) if assigned)
-    # Ignore clients that get no tasks of this job for now because of failures (backoff). Such a client may be the least
-    # loaded one, and would then be chosen instead of an idle client that can take the attempts.
-    idle = capacity.least_loaded(state, capacity.unpaused(state.jobs[number], READY, ONE_SLOT, within_limits=True))
-    if idle is not None and placement.runs_sooner(idle, full):
-        reclaim_from(state, full, idle, min(idle.slots - idle.ready, full.ready - full.slots))
-
-
-def reclaim_from(state: ClusterState, client: Client, newcomer: Client, most: int) -> int:
-    """Ask `client` to give back queued attempts that `newcomer` can run, newest first.
-
-    Ask for at most `most` attempts, and return the number that were asked for.
-    """
-    asked = 0
-    for (job_number, task_number), attempt in latest_first(client):
-        if asked >= most:
-            break
-        job = state.work_on(job_number)
-        task = job.tasks[task_number]
-        if attempt.kind != READY or attempt.asked_back or not capacity.eligible(newcomer, need_of(task)):
-            continue
-        if state.rules.retries_repaired_clients and not placement.may_move_to(state, job, task, newcomer):
-            continue
-        if newcomer.id in placement.shunned_by(state, job, task) or backoff.is_paused(state, newcomer, job_number):
-            continue
-        if not placement.is_cheap_to_move(job, task):
-            continue
-        attempt.asked_back = True
-        state.notify(client, GiveBack(job_number, task_number, attempt.number))
-        asked += 1
-    state.current_job = NO_JOB
-    return asked
-
-
-def ready_attempts(client: Client) -> Iterator[Attempt]:
-    return (one for assigned in client.attempts.values() for one in assigned.values() if one.kind == READY)
-
-
-def latest_first(client: Client) -> list[tuple[tuple[int, int], Attempt]]:
-    """Return ((job number, task number), attempt) for each of the client's attempts, newest first within each job."""
-    found = []
-    for number in reversed(client.attempts):
-        for task_number, attempt in reversed(client.attempts[number].items()):
-            found.append(((number, task_number), attempt))
-    return found

@@ -13,6 +13,7 @@ Complications:
 
 from __future__ import annotations
 
+from tasksprint.legacy.view import earlier_balance
 from tasksprint.limits import (
     CLIENT_TIMEOUT_MAX_MS,
     CLIENT_TIMEOUT_MIN_MS,
@@ -26,10 +27,9 @@ from tasksprint.view.clients import clients, draining, pacing
 from tasksprint.view.jobs import events, jobs, retained_outputs
 from tasksprint.view.jobs.decisions import from_leader
 from tasksprint.view.operations import Begin, Tick
-from tasksprint.view.placement import admission, backoff, fair_share, rebalancing
-from tasksprint.view.placement.task_queues import tasks_wait
+from tasksprint.view.placement import admission, backoff, fair_share, idle_slots, rebalancing
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import READY, Client
+from tasksprint.view.state.records import Client
 from tasksprint.view.tasks import speculation, suspects
 from tasksprint.view.tasks.reports import smallest_window
 
@@ -94,10 +94,16 @@ def tick(state: ClusterState, operation: Tick) -> None:
     if 2 * step >= TICK_MS:
         if state.rules.rebalances:
             rebalancing.check_stalls(state)
-        adapt_windows(state, step)
+        worked = [state.clients[client_id] for client_id in state.working]
+        adapt_windows(state, worked, step)
+        if state.rules.feeds_idle_slots:
+            idle_slots.feed(state)
+        else:
+            earlier_balance.feed_emptied(state, worked)
     if state.permits.limits:
         admission.tick(state)
-    clients.balance(state)
+    if not state.rules.feeds_idle_slots:
+        earlier_balance.balance(state)
     if state.rules.speculates:
         speculation.check_slow_tasks(state)
         fair_share.preempt_queued(state)
@@ -154,21 +160,16 @@ def is_dead(state: ClusterState, client: Client) -> bool:
     return silent_ms(state, client) >= client.timeout_ms + state.pacing.extra_ms
 
 
-def adapt_windows(state: ClusterState, step: int) -> None:
-    """Shrink each client's prefetch window to fit its recent throughput, and find work for idle clients.
+def adapt_windows(state: ClusterState, worked: list[Client], step: int) -> None:
+    """Shrink each client's prefetch window to fit its recent throughput.
 
     The prefetch window is the number of ready tasks that a client may be assigned at a time. Throughput is measured
     since the last tick. Clients that completed nothing and already have the smallest window are not visited.
     """
-    queues: clients.QueueSurvey | None = None
-    for client_id in list(state.working):
-        client = state.clients[client_id]
+    for client in worked:
         enough = client.done_since * WINDOW_WORK_MS * 2 // max(step, 1)
         client.done_since = 0
         client.window = max(smallest_window(state, client), min(client.window, max(enough, client.window // 2)))
         if client.window == smallest_window(state, client):
-            del state.working[client_id]
-        state.stale_capacity[client_id] = None
-        if client.ready == 0 and not tasks_wait(state, READY):
-            queues = queues or clients.QueueSurvey(state)
-            clients.reclaim_for(state, client, queues)
+            del state.working[client.id]
+        state.stale_capacity[client.id] = None

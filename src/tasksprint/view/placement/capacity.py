@@ -14,7 +14,7 @@ from collections.abc import Collection
 from heapq import heapify, heappop, heappush, heapreplace
 from typing import Final
 
-from tasksprint.limits import ASSIGNED_BYTES, WAITING_PER_SLOT, ZERO_CORE_ATTEMPTS_MAX
+from tasksprint.limits import ASSIGNED_BYTES, ASSIGNED_MAX_BYTES, WAITING_PER_SLOT, ZERO_CORE_ATTEMPTS_MAX
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity_index import Heap, labels_of
 from tasksprint.view.state.cluster_state import ClusterState
@@ -51,10 +51,14 @@ def load(client: Client, kind: int) -> int:
     return count * LOAD_SCALE // client.slots if client.slots else count * LOAD_SCALE
 
 
-def has_capacity(client: Client, kind: int) -> bool:
+def has_capacity(state: ClusterState, client: Client, kind: int) -> bool:
     """Return whether the client is below its limit for attempts of this kind."""
-    if not client.alive or client.args_bytes >= ASSIGNED_BYTES:
+    if not client.alive:
         return False
+    if client.args_bytes >= ASSIGNED_BYTES:
+        fills_a_slot = kind == READY and client.ready < client.slots and state.rules.feeds_idle_slots
+        if not fills_a_slot or client.args_bytes >= ASSIGNED_MAX_BYTES:
+            return False
     if kind == READY:
         return client.ready < client.window
     if kind == WAITING:
@@ -64,7 +68,7 @@ def has_capacity(client: Client, kind: int) -> bool:
 
 def is_in_pool(state: ClusterState, client: Client, pool: ClientPool) -> bool:
     """Return whether the client currently meets all conditions in `pool` (requirements, capacity and pauses)."""
-    if (pool.within_limits and not has_capacity(client, pool.kind)) or not eligible(client, pool.need):
+    if (pool.within_limits and not has_capacity(state, client, pool.kind)) or not eligible(client, pool.need):
         return False
     return not client.pauses or pool.pauses_of == IGNORE_PAUSES or not backoff.is_paused(state, client, pool.pauses_of)
 
@@ -108,9 +112,8 @@ def enter(state: ClusterState, client: Client) -> None:
     Also make placement visit again the task queues that it skipped and whose tasks this client may now take.
     """
     longest = longest_heap(state)
-    kinds = (
-        [kind for kind in (READY, WAITING, ASIDE) if has_capacity(client, kind)] if state.queues.has_sleepers else ()
-    )
+    sleeping = (READY, WAITING, ASIDE) if state.queues.has_sleepers else ()
+    kinds = [kind for kind in sleeping if has_capacity(state, client, kind)]
     for label in labels_of(client):
         for kind in kinds:
             state.queues.wake(kind, label)
@@ -120,21 +123,6 @@ def enter(state: ClusterState, client: Client) -> None:
                 state.capacity.drop(label, pool)
             elif is_in_pool(state, client, pool):
                 heappush(heap, (load(client, pool.kind), client.id))
-
-
-def update_busiest(state: ClusterState) -> None:
-    """Update the heap of the clients that have more ready attempts than slots."""
-    for client_id in state.stale_load:
-        client = state.clients.get(client_id)
-        if client is not None and client.alive and client.ready > client.slots:
-            heappush(state.busiest, (-load(client, READY), client_id))
-    state.stale_load.clear()
-    if len(state.busiest) > longest_heap(state):
-        queues = [
-            client for client_id in state.live_clients if (client := state.clients[client_id]).ready > client.slots
-        ]
-        state.busiest = [(-load(client, READY), client.id) for client in queues]
-        heapify(state.busiest)
 
 
 def build_heap(state: ClusterState, pool: ClientPool) -> Heap:
@@ -176,17 +164,3 @@ def least_loaded(state: ClusterState, pool: ClientPool, avoided: Collection[str]
     for entry in passed:
         heappush(heap, entry)
     return found
-
-
-def busiest(state: ClusterState) -> Client | None:
-    """Return the most loaded client among those with more ready attempts than slots, or None."""
-    if state.stale_load:
-        update_busiest(state)
-    heap = state.busiest
-    while heap:
-        value, client_id = heap[0]
-        client = state.clients.get(client_id)
-        if client is not None and client.alive and client.ready > client.slots and -load(client, READY) == value:
-            return client
-        heappop(heap)
-    return None

@@ -14,7 +14,7 @@ Complications:
   therefore depends on the records alone, and a replica that was restored from a snapshot chooses the same.
 - A job may have thousands of queues. Only those that a client may have capacity for are visited (`task_queue_index`).
 - WAITING attempts become ready where they are, so one client may build up a queue while another is idle. Each tick
-  rebalances between the busiest and the least loaded client (`clients.balance`).
+  moves such tasks (`idle_slots`).
 - Retries, recomputations and replicas are urgent: they bypass the clients' limits. A dying client may take a million
   needed results with it, so recomputations first wait in `ClusterState.reruns`.
 - A task avoids the clients on which it failed (`Task.shunned`), and a faulty client is paused (`backoff`). Neither
@@ -279,7 +279,7 @@ def place_run(state: ClusterState, job: JobState) -> None:
     if client is None or least_loaded(state, pool, (client.id,)) is not None:
         return
     queue, before = state.queues.open(key), state.placement_budget
-    while state.placement_budget > 0 and has_capacity(client, READY) and (number := queue.first()) is not None:
+    while state.placement_budget > 0 and has_capacity(state, client, READY) and (number := queue.first()) is not None:
         task = job.tasks[number]
         if task.spec.replicas > 1 or not waits_here(state, job, task, READY):
             break

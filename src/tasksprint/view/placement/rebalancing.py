@@ -1,7 +1,7 @@
 """Moves tasks that are queued behind long ones to clients on which slots become free.
 
 A client is assigned more tasks than it has slots, so that it never waits for the next one. But a task may then be stuck
-behind one that runs for an hour. `clients.balance` does not help while other jobs keep every client busy.
+behind one that runs for an hour. `idle_slots` does not help while other jobs keep every client busy.
 
 So each tick checks a few clients. One that has a queue and has completed nothing for STALL_MS is asked to give back the
 tasks that another client would start sooner. Its prefetch window shrinks to what it can run at once, so that it is not
@@ -18,10 +18,10 @@ from itertools import islice
 from typing import Final
 
 from tasksprint.limits import TICK_MS
-from tasksprint.view.placement import backoff, capacity, placement
-from tasksprint.view.placement.task_queues import ONE_SLOT, need_of
+from tasksprint.view.placement import backoff, capacity, idle_slots, placement
+from tasksprint.view.placement.task_queues import ONE_SLOT
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import READY, WAITING, Client, ClientPool, JobState, Task
+from tasksprint.view.state.records import READY, WAITING, Client, ClientPool
 from tasksprint.view.tasks import time_limits
 from tasksprint.view.tasks.reports import smallest_window
 
@@ -67,7 +67,7 @@ def check_time_left(state: ClusterState, client: Client) -> None:
 def check_client(state: ClusterState, client: Client, others: list[Client]) -> None:
     """Track how long the client's queued tasks have been stuck, and ask for them back after STALL_MS."""
     if client.ready <= client.slots:
-        wanted = sum(task.spec.cores for _, task in ready_tasks(state, client))
+        wanted = sum(task.spec.cores for _, task, _ in idle_slots.ready_tasks(state, client))
         if wanted < client.slots and client.window < smallest_window(state, client):
             client.window = smallest_window(state, client)
             state.stale_capacity[client.id] = None
@@ -87,40 +87,23 @@ def relieve(state: ClusterState, client: Client, others: list[Client]) -> None:
     emptiest = capacity.least_loaded(
         state, ClientPool(READY, ONE_SLOT, backoff.EVERY_JOB, within_limits=True), (client.id,)
     )
-    if emptiest is not None and emptiest.ready < emptiest.slots:
+    if emptiest is not None and emptiest.ready < emptiest.slots and not state.rules.feeds_idle_slots:
         quick.append(emptiest)
     if not quick:
         return
-    tasks = ready_tasks(state, client)
+    tasks = list(idle_slots.ready_tasks(state, client))
     movable = []
-    for job, task in tasks:
+    for job, task, attempt in tasks:
         state.current_job = job.number
         if (
-            not client.attempts[job.number][task.number].asked_back
-            and any(can_take(state, other, job, task) for other in quick if other is not client)
+            not attempt.asked_back
+            and any(idle_slots.can_take(state, other, job, task) for other in quick if other is not client)
             and placement.is_cheap_to_move(job, task, waited_ms)
         ):
-            movable.append((job, task))
+            movable.append((job, task, attempt))
     state.current_job = NO_JOB
-    for job, task in movable:
-        backoff.ask_one_back(state, client, job, task.number, client.attempts[job.number][task.number])
+    for job, task, attempt in movable:
+        backoff.ask_one_back(state, client, job, task.number, attempt)
     if movable:
-        client.window = max(client.slots // max(task.spec.cores for _, task in tasks), 1)
+        client.window = max(client.slots // max(task.spec.cores for _, task, _ in tasks), 1)
         client.stalled_ms = 0
-
-
-def can_take(state: ClusterState, client: Client, job: JobState, task: Task) -> bool:
-    if not capacity.eligible(client, need_of(task)) or backoff.is_paused(state, client, job.number):
-        return False
-    has_it = any(attempt.client == client.id for attempt in task.attempts)
-    return not has_it and placement.may_move_to(state, job, task, client)
-
-
-def ready_tasks(state: ClusterState, client: Client) -> list[tuple[JobState, Task]]:
-    """Return the client's READY tasks, in an order that is the same after a restore from a snapshot."""
-    return [
-        (state.jobs[job_number], state.jobs[job_number].tasks[task_number])
-        for job_number in sorted(client.attempts)
-        for task_number, attempt in client.attempts[job_number].items()
-        if attempt.kind == READY
-    ]

@@ -114,6 +114,7 @@ class Attempt(Struct, array_like=True, gc=False):
     # The cluster time at which this attempt was first considered for a speculative attempt, or 0. The check for slow
     # tasks measures the run time from then (see view/tasks/speculation.py).
     seen_ms: int = 0
+    moves_to: str = ""  # The idle client for which the attempt was asked back (see view/placement/idle_slots.py).
 
 
 class Interrupted(Struct, array_like=True, frozen=True, gc=False):

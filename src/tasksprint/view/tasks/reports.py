@@ -42,7 +42,7 @@ from tasksprint.view.operations import (
     Saved,
     Unreachable,
 )
-from tasksprint.view.placement import backoff, placement
+from tasksprint.view.placement import backoff, idle_slots, placement
 from tasksprint.view.placement.task_queues import place_again
 from tasksprint.view.results import checkpoint_reports, checkpoints, result_copies, result_locations
 from tasksprint.view.state.bitsets import NO_RESULTS
@@ -326,6 +326,8 @@ def returned(state: ClusterState, job: JobState, task: Task, client: Client, rep
     attempts.detach(state, job, task, attempt, cancel=False)
     place_again(state, job, task)
     withdrawals.answered(state, job, task, is_unstarted=report.is_unstarted)
+    if attempt.moves_to:
+        idle_slots.hand_over(state, job, task, attempt.moves_to)
 
 
 def not_returned(state: ClusterState, job: JobState, task: Task, client: Client, report: NotReturned) -> None:

@@ -52,7 +52,7 @@ def _fill(state: ClusterState, kind: int) -> bool:
 
 def _place_first(state: ClusterState, key: QueueKey) -> bool:
     kind, task = key.kind, first_of(state, key)
-    free = [client for client in candidates(state, task) if has_capacity(client, kind)] if task is not None else []
+    free = [it for it in candidates(state, task) if has_capacity(state, it, kind)] if task is not None else []
     if task is None or not free:
         return False
     job = state.jobs[key.job]
