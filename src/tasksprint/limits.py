@@ -244,7 +244,7 @@ MOVED_BYTES_PER_US: Final = 100
 SLOW_TASK_LEAST_MS: Final = 1_000  # A task gets no speculative attempt until it has run for at least this long.
 WAITING_PER_SLOT: Final = 64  # The number of attempts per slot that may wait on a client for their prerequisites.
 ZERO_CORE_ATTEMPTS_MAX: Final = 64  # The maximum number of attempts with cores=0 on one client.
-CLIENTS_REMEMBERED: Final = 1_000  # The number of dead clients that stay in the replicated state.
+CLIENTS_REMEMBERED: Final = 1_000  # The number of dead clients that stay in the replicated state in any case.
 TIMERS_MAX: Final = 10_000  # The maximum number of timers per job.
 # The maximum number of refused connections logged per second, so that outsiders cannot fill the disk.
 REFUSAL_WARNINGS_PER_S: Final = 10

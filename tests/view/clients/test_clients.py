@@ -185,6 +185,7 @@ def test_the_oldest_dead_clients_are_forgotten(monkeypatch: pytest.MonkeyPatch) 
     stage = ViewHarness()
     for name in "abc":
         stage.apply(Leave(name, stage.join(name).incarnation))
+    stage.tick()
     assert stage.machine.client("a") is None
     assert stage.machine.client("b") is not None
 

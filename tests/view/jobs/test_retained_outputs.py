@@ -153,6 +153,7 @@ def test_an_absent_holder_is_replaced_and_a_surplus_copy_is_dropped() -> None:
 
 def leave_and_return(stage: ViewHarness, actor: FakeClient) -> None:
     stage.apply(Leave(actor.name, actor.incarnation))
+    stage.tick(step_ms=1)
     actor.register(2, [], [], [])
 
 
@@ -170,7 +171,7 @@ def test_a_forgotten_client_that_returns_is_asked_for_a_new_copy(
     assert not asked(two)
     assert two.name not in stage.machine.keeper_names(job)
     assert not Machine.restore(stage.machine.snapshot()).world.clients[two.name].keeps
-    stage.tick("a", "b")
+    stage.tick("a", "b", step_ms=200, times=limits.KEPT_CHECK_MS // 200)
     assert asked(two) == [job]
     keep(two, job)
     assert stage.machine.keeper_names(job) == [one.name, two.name]

@@ -7,6 +7,7 @@ from tests.view.stage import ViewHarness, task
 
 from tasksprint.limits import CLIENT_TIMEOUT_MS, RETURN_MS
 from tasksprint.view import RULES, Machine
+from tasksprint.view.clients import clients
 from tasksprint.view.operations import KillTask
 
 TIMEOUT_TICKS = CLIENT_TIMEOUT_MS // 100
@@ -34,6 +35,17 @@ def test_a_task_continues_when_one_client_returns_as_the_same_process(returning:
     stage.tick("d", returning)
     stage.actors[stage.job().tasks[1].attempts[0].client].done(1)
     assert stage.job().done == 1 and not stage.machine.world.suspects
+
+
+def test_a_stalled_client_clears_its_task_however_many_others_have_died_since(monkeypatch) -> None:
+    monkeypatch.setattr(clients, "CLIENTS_REMEMBERED", 0)
+    stage = suspect()
+    stage.join("a")
+    stage.tick("a", "d")
+    assert stage.job().tasks[1].deaths == 2 and list(stage.machine.world.dead) == ["b", "c"]
+    stage.actors[stage.job().tasks[1].attempts[0].client].done(1)
+    stage.tick("a", "d")
+    assert stage.job().done == 1 and not stage.machine.world.dead
 
 
 def test_a_task_fails_if_its_clients_stay_away() -> None:

@@ -31,7 +31,7 @@ class StalledClientChecker(Checker):
         for name in names:
             process = process_of(machine.world.clients[name].nonce)
             self._sessions += self._processes.pop(name, None) != process or names.count(name) > 1
-            if machine.world.rules.acquits_stalled_clients:
+            if machine.world.rules.remembers_blamed_clients:
                 self._processes[name] = process
         died = self._sessions - len(machine.world.live_clients)
         for job in machine.running_jobs() if names else ():

@@ -14,7 +14,7 @@ from tasksprint.coordinator.requests.client_requests import Sessions
 from tasksprint.selftest.plant_registry import CLUSTER, plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.view import Machine, machine
-from tasksprint.view.clients import liveness
+from tasksprint.view.clients import clients, liveness
 from tasksprint.view.jobs import decisions, events, jobs
 from tasksprint.view.operations import Done, Reports, StartTask
 from tasksprint.view.placement import admission, backoff, permits, placement
@@ -78,6 +78,13 @@ def stall_counts_as_death(patch: Patch) -> None:
     @patch.around(suspects, "settle")
     def settle(old: Old, state: ClusterState, client: Client, *, has_died: bool) -> None:
         old(state, client, has_died=True)
+
+
+@plant("client pause")
+def blamed_client_forgotten(patch: Patch) -> None:
+    """A stalled client is forgotten after other deaths, so that its return cannot clear its tasks."""
+    patch.set(clients, "CLIENTS_REMEMBERED", 0)
+    patch.set(suspects, "counts_against_a_task", lambda state, client: False)
 
 
 @plant("large cluster", "client pause")

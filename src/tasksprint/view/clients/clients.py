@@ -158,15 +158,27 @@ def mark_dead(state: ClusterState, client: Client, *, counts: bool) -> None:
         state.news.append(("client %(client)s has left", {"client": client.id}))
     state.dead[client.id] = None
     backoff.client_died(state, client)
-    if len(state.dead) > CLIENTS_REMEMBERED:
-        oldest = next(iter(state.dead))
-        del state.dead[oldest]
-        forgotten = state.clients.pop(oldest)
-        suspects.settle(state, forgotten, has_died=True)
-        if state.rules.copies_outputs_twice:
-            retained_outputs.forget_client(state, forgotten)
-        # Tasks that were waiting for the forgotten client to return can now be placed on other clients.
-        state.urgent_due = True
+    if len(state.dead) > CLIENTS_REMEMBERED and not state.rules.remembers_blamed_clients:
+        forget(state, state.clients[next(iter(state.dead))])
+
+
+def forget_oldest(state: ClusterState) -> None:
+    """Forget the dead clients beyond the latest CLIENTS_REMEMBERED. Called on every tick.
+
+    One whose loss counts against an unfinished task stays, because its return as the same process must clear that task.
+    """
+    for client_id in list(islice(state.dead, max(len(state.dead) - CLIENTS_REMEMBERED, 0))):
+        if not suspects.counts_against_a_task(state, state.clients[client_id]):
+            forget(state, state.clients[client_id])
+
+
+def forget(state: ClusterState, client: Client) -> None:
+    del state.dead[client.id], state.clients[client.id]
+    suspects.settle(state, client, has_died=True)
+    if state.rules.copies_outputs_twice:
+        retained_outputs.forget_client(state, client)
+    # Tasks that were waiting for the forgotten client to return can now be placed on other clients.
+    state.urgent_due = True
 
 
 def was_heard(state: ClusterState, client: Client) -> bool:

@@ -74,6 +74,8 @@ def tick(state: ClusterState, operation: Tick) -> None:
     while deaths < DEATHS_PER_TICK * state.pacing.enforced and (client := next_dead(state)) is not None:
         clients.mark_dead(state, client, counts=True)
         deaths += 1
+    if state.rules.remembers_blamed_clients:
+        clients.forget_oldest(state)
     if state.suspects:
         suspects.judge(state)
     for job, name in events.due_timers(state):

@@ -48,6 +48,13 @@ def settle(state: ClusterState, client: Client, *, has_died: bool) -> None:
     state.current_job = NO_JOB
 
 
+def counts_against_a_task(state: ClusterState, client: Client) -> bool:
+    """Return whether the loss of this dead client counts against a task that has not ended."""
+    found = any(_active(state, job, number) for job in sorted(client.blames) for number in client.blames[job])
+    state.current_job = NO_JOB
+    return found
+
+
 def awaited(state: ClusterState, task: Task) -> list[str]:
     """Return the task's absent clients that are still expected to return."""
     return [name for name in task.absent if state.time_ms < backoff.returns_until(state.clients[name])]
