@@ -15,6 +15,7 @@ from tasksprint.apps.commands.quoting import patterns, quote
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.template import Template
 from tasksprint.basics.job_variables import with_variables
+from tasksprint.basics.permissions import withheld_by
 from tasksprint.limits import ARGS_BYTES, FETCH_TRIES
 from tasksprint.shell_map import file_staging
 from tasksprint.shell_map.errors import MapError
@@ -49,6 +50,14 @@ def _suits_node(name: str, value: str) -> bool:
     """Return whether a variable fits into the node's command, and cannot change how the node itself runs."""
     is_for_node = name.startswith(("PATH", "PYTHON", "LD_", "TASKSPRINT_", "BASH_FUNC_", "LC_", "LANG", "HOME", "TMP"))
     return not is_for_node and name.isidentifier() and value.isascii() and len(value) <= VARIABLE_CHARS
+
+
+def _mode(path: Path) -> tuple[bool, int]:
+    """Return whether an input file is executable, and its withheld bits."""
+    try:
+        return os.access(path, os.X_OK), withheld_by(path)
+    except OSError:  # The upload reports that.
+        return False, 0
 
 
 class ClusterMapBackend:
@@ -117,10 +126,7 @@ class ClusterMapBackend:
         requests, named = [entered(request) for request, _ in staged], [files for _, files in staged]
         requests[0] = requests[0]._replace(common_folders=self._common_folders)
         indexes = {path: index for index, path in enumerate(sorted({path for each in named for path in each.values()}))}
-        files = [
-            [(encode_name(name), indexes[path], os.access(path, os.X_OK)) for name, path in each.items()]
-            for each in named
-        ]
+        files = [[(encode_name(name), indexes[path], *_mode(path)) for name, path in each.items()] for each in named]
         arguments = {"commands": [request.to_json() for request in requests], "files": files, **self._arguments}
         block = jobs[0].block
         if block is not None:
@@ -190,7 +196,8 @@ class ClusterMapBackend:
         task = self._caller_job.next_task
         answer: asyncio.Future[End] = asyncio.get_running_loop().create_future()
         self._answers[task] = answer
-        self._caller_job.start(StartTask(task, "run", arguments, inputs, ["ended", "printed", "written"], retries=0))
+        keys = ["ended", "printed", "written", "withheld"]
+        self._caller_job.start(StartTask(task, "run", arguments, inputs, keys, retries=0))
         return await answer
 
     async def _fetch(self, end: End, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
@@ -200,11 +207,12 @@ class ClusterMapBackend:
             return found if isinstance(found, Path) else json.loads(found)
 
         rows, printed = await value("ended"), GroupOutput.from_piece(await value("printed"))
-        for index, encoded, executable, key in await value("written"):
+        written = await value("written")
+        for (index, encoded, executable, key), withheld in zip(written, await value("withheld"), strict=True):
             name, path = decode_name(encoded), await self._caller_job.results.piece(end.task, key) if key else None
             assert not isinstance(path, bytes)
             arguments = [from_workdir(argument, requests[index].workdir) for argument in jobs[index].arguments]
-            file_staging.save_written_file(path, name, executable=executable, arguments=arguments)
+            file_staging.save_written_file(path, name, executable=executable, arguments=arguments, withheld=withheld)
             if key and self._writers.setdefault(name, jobs[index].number) not in (0, jobs[index].number):
                 self._writers[name] = 0
                 warn(f"several commands wrote {name}; on a cluster each has its own copy, and only the last is kept")

@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from tests.modes import modes
 from tests.waiting import wait_until
 
 
@@ -29,6 +30,14 @@ def test_directories_are_created_on_the_client_and_copied_back(cluster, tmp_path
         "seen\n",
     ]
     assert (tmp_path / "new").is_dir()
+
+
+def test_an_output_is_no_more_readable_than_in_a_local_run(cluster, tmp_path):
+    (tmp_path / "key").touch(0o600)
+    (tmp_path / "usual").touch()
+    run_map(cluster, "cp {} copy; mkdir -m 700 own empty; touch own/a made plain; chmod 600 made", "key")
+    found = modes(*(tmp_path / name for name in ("copy", "own", "empty", "own/a", "made", "plain")))
+    assert found == f"600 700 700 600 600 {modes(tmp_path / 'usual')}"
 
 
 def test_names_need_not_be_utf8_or_short(cluster, tmp_path):

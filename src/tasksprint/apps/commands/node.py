@@ -15,6 +15,7 @@ from typing import IO, Any
 from tasksprint.apps.commands.quoting import split
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.spawn import Command, Spawner, Streams
+from tasksprint.basics.permissions import withheld_along
 from tasksprint.sdk import File, Node, machine_faults, task
 
 PRINTED_BYTES = 36 << 10  # A task's output stays in memory up to this size, and then moves to a file.
@@ -31,7 +32,7 @@ class Commands(Node):
         self,
         *inputs: File,
         commands: list[object],
-        files: list[list[tuple[Any, int, bool]]] | None = None,
+        files: list[list[list[Any]]] | None = None,
         folder: str = "",
         stdin: int | str | None = None,
         timeout_s: float = 0,
@@ -49,12 +50,13 @@ class Commands(Node):
         The commands get `environment` (by default the node's own) and `variables`. `stdin` is the path, or the index
         among `inputs`, of a file that is piped into the commands. The commands run in `folder`. If `files` is given,
         each command runs instead in a new directory that holds its files, given as (name, index among `inputs`, whether
-        it is executable). If `pipes` names two FIFOs, stdout and stderr go there at once instead of into the result.
+        it is executable, and optionally its withheld bits). If `pipes` names two FIFOs, stdout and stderr go there at
+        once instead of into the result.
 
-        The result has three pieces. `ended` has `[code, signal, start time, seconds, bytes on stdout, bytes on stderr]`
+        The result has four pieces. `ended` has `[code, signal, start time, seconds, bytes on stdout, bytes on stderr]`
         for each command that ran, and `printed` has all those bytes in order, in base64 or as a file. `written` has
         `[index of the command, name, whether it is executable, key]` for each new or changed file, where `key` names a
-        further piece; an empty key stands for an empty directory.
+        further piece; an empty key stands for an empty directory. `withheld` has `withheld_along` for each of those.
         """
         spawner = Spawner(shell, {**(os.environ if environment is None else environment), **(variables or {})})
         source = str(inputs[stdin]) if isinstance(stdin, int) else stdin
@@ -62,6 +64,7 @@ class Commands(Node):
         printed = CapturedOutput(self)
         ended: list[list[Any]] = []
         written: list[list[Any]] = []
+        withheld: list[list[int]] = []
         pieces: dict[str, File] = {}
         since = time.monotonic()
         try:
@@ -79,13 +82,16 @@ class Commands(Node):
                 empty = empty_folders(folder)
                 ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
                 _check_disk(folder)
-                written += [[index, encode_name(name), False, ""] for name in empty_folders(folder) - empty]
+                for name in empty_folders(folder) - empty:
+                    written.append([index, encode_name(name), False, ""])
+                    withheld.append(withheld_along(folder, name))
                 for name, executable in list(written_files(folder, states)):
                     key = f"file {len(pieces)}"  # The file's real name may not be valid as a key in the protocol.
+                    withheld.append(withheld_along(folder, name))
                     os.rename(os.path.join(folder, name), self.folder / key)
                     pieces[key] = File(key)
                     written.append([index, encode_name(name), executable, key])
-            return {"ended": ended, "printed": printed.piece(), "written": written, **pieces}
+            return {"ended": ended, "printed": printed.piece(), "written": written, "withheld": withheld, **pieces}
         finally:
             os.chdir(self._home)
             printed.close()
@@ -132,13 +138,13 @@ def _write_now(file: IO[bytes], data: bytes) -> None:
 
 
 def _fill(
-    folder: str, files: list[tuple[Any, int, bool]], inputs: Sequence[File], subfolders: Sequence[str]
+    folder: str, files: list[list[Any]], inputs: Sequence[File], subfolders: Sequence[str]
 ) -> FileStates:
     os.mkdir(folder)
-    states = fill(folder, {decode_name(name): str(inputs[index]) for name, index, _ in files}, subfolders)
-    for name, _, executable in files:
-        if executable:
-            os.chmod(os.path.join(folder, decode_name(name)), 0o755)
+    states = fill(folder, {decode_name(name): str(inputs[index]) for name, index, *_ in files}, subfolders)
+    for name, _, executable, *withheld in files:  # A command may copy the mode to its output.
+        if executable or any(withheld):
+            os.chmod(os.path.join(folder, decode_name(name)), (0o755 if executable else 0o644) & ~sum(withheld))
     return states
 
 
