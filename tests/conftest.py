@@ -32,7 +32,7 @@ for name in [name for name in os.environ if name.startswith("TASKSPRINT_")]:
 for name in (gpus.VARIABLE, *slurm_allocation.VARIABLES):  # The suite may itself run in a Slurm job.
     os.environ.pop(name, None)
 
-# Without a working bubblewrap each daemon would log a warning, and some tests check a daemon's entire log.
+# Without a working bubblewrap the daemons would refuse the jobs of submitters.
 try:
     Sandbox(Path.cwd(), list)
 except NoSandbox:

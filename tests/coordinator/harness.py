@@ -58,6 +58,7 @@ class CoreHarness:
         self.logged: list[tuple[int, str]] = []  # (coordinator, text) of each line added to a job's log.
         # The rules of the release that is installed on each coordinator.
         self.rulebooks: dict[int, Rulebook] = dict.fromkeys((1, 2, 3), RULES)
+        self.without_sandbox: set[int] = set()  # This takes effect when a coordinator boots.
         for id in (1, 2, 3):
             self.boot(id)
 
@@ -68,10 +69,13 @@ class CoreHarness:
         addresses = {1: "k1:1", 2: "k2:1", 3: "k3:1"}
         self.cores[id] = Coordinator(
             id, founders((1, 2, 3), addresses), 7 * id, self.now, records=records, snapshot=disk.snapshot,
-            rulebook=self.rulebooks[id],
+            rulebook=self.rulebooks[id], takes_guests=id not in self.without_sandbox,
         )  # fmt: skip
         for one, other in [(one, other) for one in self.cores for other in self.cores if id in (one, other)]:
-            self.cores[one].peer(other, [wire.Introduction(NOBODY, "", self.rulebooks[other].newest)], self.now)
+            introduction = wire.Introduction(
+                NOBODY, "", self.rulebooks[other].newest, other not in self.without_sandbox
+            )
+            self.cores[one].peer(other, [introduction], self.now)
         self.settle()
 
     def crash(self, id: int) -> None:

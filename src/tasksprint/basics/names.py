@@ -13,6 +13,7 @@ from tasksprint.limits import ID_CHARS, NAME_CHARS
 
 BROWSER = "browser"  # The label of a client that runs in a web page, which anyone may have opened.
 ONLY = "only:"  # A label prefix: a client with `only:gpu` accepts only tasks that ask for the label `gpu`.
+NO_SANDBOX = "sandbox:none"  # The label of a client whose default sandbox does not work (see `view.guests`).
 # The name of the marker file that shows that TaskSprint, and not the user, created an output directory.
 MARKER = ".tasksprint-result"
 # The names of the directories next to an output in which its replacement is written, and to which it is moved aside.

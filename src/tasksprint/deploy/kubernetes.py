@@ -73,6 +73,7 @@ class ClusterSpec:
     gpus: int = 0
     labels: str = ""
     client_timeout_ms: int = 0
+    sandbox: str = ""  # The daemons' `--sandbox`. If it is empty, they run guests' programs only if bubblewrap works.
 
     @property
     def addresses(self) -> list[str]:
@@ -149,6 +150,7 @@ def _container(spec: ClusterSpec, role: str, arguments: list[str], resources: Ma
     values = {
         "TASKSPRINT_CLUSTER": spec.name, "TASKSPRINT_COORDINATORS": ",".join(spec.addresses),
         "TASKSPRINT_SECRET_FILE": PRIVATE_SECRET, "TASKSPRINT_HOME": f"{FOLDER}/home",
+        "TASKSPRINT_SANDBOX": spec.sandbox,
     }  # fmt: skip
     fields = {"POD_NAME": "metadata.name", "POD_IP": "status.podIP"}
     return {

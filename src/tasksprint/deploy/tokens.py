@@ -14,6 +14,7 @@ from tasksprint.basics.names import login_name
 from tasksprint.deploy.errors import DeployError
 from tasksprint.limits import TOKEN_LIFE_S
 from tasksprint.wire import token as tokens
+from tasksprint.wire.credentials import OWNERS_TOKEN
 
 REACH_S = 1.0  # A coordinator that takes longer to answer is reached through a tunnel.
 VOTERS_S, POLL_S = 5.0, 0.1  # The longest wait for new coordinators to become voters, and the interval of its checks.
@@ -22,10 +23,11 @@ VOTERS_S, POLL_S = 5.0, 0.1  # The longest wait for new coordinators to become v
 def token_from_secret(cluster: str, secret: bytes, addresses: list[str], role: str = "coordinator") -> str:
     """Sign a token that is valid for a day, without contacting the cluster.
 
-    A coordinator's token also grants every other role. A submitter's token is issued to the user of this process.
+    A coordinator's token also grants every other role. A submitter's token is issued to the user of this process, as
+    the cluster's owner.
     """
-    user = login_name() if role == "submitter" else ""
-    claims = tokens.Claims(secrets.token_hex(4), role, int(time.time()) + TOKEN_LIFE_S, user=user)
+    user, prefix = (login_name(), OWNERS_TOKEN) if role == "submitter" else ("", "")
+    claims = tokens.Claims(prefix + secrets.token_hex(4), role, int(time.time()) + TOKEN_LIFE_S, user=user)
     return tokens.write(tokens.make_token(secret, cluster, claims, list(dict.fromkeys(addresses))))
 
 

@@ -392,6 +392,7 @@ class JobSpec(Struct, array_like=True, frozen=True, gc=False):
     grace_ms: int = 0
     privileged: bool = False  # Whether the submitter holds the cluster secret. The coordinator sets this.
     serves: str = ""  # The id of the job for which this job prepares clients, or "" (see view/jobs/companions.py).
+    is_guest: bool = False  # Whether the submitter is a guest (see view/guests.py). The coordinator sets this.
 
 
 # --- operations ------------------------------------------------------------------------------------

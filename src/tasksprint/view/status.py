@@ -9,6 +9,7 @@ from typing import Any
 
 from tasksprint.basics.names import INPUT_FILES_JOB, INTERNAL_TASKS, TASK_TITLES
 from tasksprint.limits import CLIENT_DEATHS, MIB
+from tasksprint.view import guests
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import stage_counts
@@ -16,7 +17,7 @@ from tasksprint.view.jobs.decisions import cannot_run, is_idle
 from tasksprint.view.jobs.fingerprint import fingerprint
 from tasksprint.view.operations import GIVEN
 from tasksprint.view.placement import backoff, gpu_labels, permits, task_queues
-from tasksprint.view.placement.capacity import eligible, fits
+from tasksprint.view.placement.capacity import carries, eligible, fits
 from tasksprint.view.results import checkpoints, result_copies, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import (
@@ -37,7 +38,7 @@ from tasksprint.view.state.records import (
     Task,
 )
 from tasksprint.view.tasks import time_limits, vote_status, vote_tally
-from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, STALL_REMEDY, Obstacle, call_label
+from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, STALL_REMEDY, Obstacle, call_label, lacks_sandbox
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 UNFIT = "unfit: "  # The beginning of the error of a pause whose client lacks something that a job needs.
@@ -330,7 +331,7 @@ def idle(job: JobState) -> str:
 
 def needs(slots: int, labels: Sequence[str], memory: int) -> str:
     cores = f"{slots} slots" if slots > 1 else "a slot" if slots else "no slot"
-    chosen, count = sorted(set(gpu_labels.others(labels))), gpu_labels.wanted(labels)
+    chosen, count = sorted(set(gpu_labels.others(guests.chosen_labels(labels)))), gpu_labels.wanted(labels)
     text = f" and the labels {', '.join(chosen)}" if chosen else ""
     text += f" and {count} GPU{'s' * (count > 1)}" if count else ""
     return cores + (f" and {memory / MIB:.0f} MiB of memory" if memory else "") + text
@@ -353,14 +354,9 @@ def lacking(state: ClusterState, task: Task) -> str:
     memory = max(client.memory for client in clients)
     if 0 < memory < spec.memory and all(client.memory for client in clients):
         return f"; no client has more than {memory / MIB:.0f} MiB of memory"
-    missing = [
-        label for label in gpu_labels.others(spec.labels) if not any(carries(client, label) for client in clients)
-    ]
+    chosen = gpu_labels.others(guests.chosen_labels(spec.labels))
+    missing = [label for label in chosen if not any(carries(client, label) for client in clients)]
     return f"; no client has the label {missing[0]}" if missing else ""
-
-
-def carries(client: Client, label: str) -> bool:
-    return label in client.labels or label == client.id
 
 
 def why(state: ClusterState, job: JobState, number: int, starting: Collection[str] = ()) -> str:
@@ -498,6 +494,9 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
                 Obstacle.DRAINING,
                 f"client {drained[0]}, which could run it, is being drained (`tasksprint drain --cancel` ends that)",
             )
+        chosen = guests.chosen_need(task_queues.need_of(task))
+        if any(eligible(state.clients[client_id], chosen) for client_id in state.live_clients):
+            return Obstacle.NO_SUITABLE_CLIENT, lacks_sandbox("the clients that could run it")
         if task.spec.cores and not any(state.clients[client_id].slots for client_id in state.live_clients):
             return Obstacle.NO_CLIENT, "no client with slots is alive"
         needed = needs(task.spec.cores, task.spec.labels, task.spec.memory)

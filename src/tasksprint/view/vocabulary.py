@@ -79,6 +79,15 @@ def tries_text(tries: int) -> str:
     return " (the only try)" if tries == 1 else f" (the last of {tries} tries)"
 
 
+def lacks_sandbox(daemons: str) -> str:
+    """Return why these daemons run no programs of a guest (see `view.guests`), and what to do about it."""
+    return (
+        f"{daemons} have no working sandbox, so they run no programs of users who have only a submitter's token; "
+        "either install bubblewrap there and restart them, or restart them with `--sandbox none`, which lets those "
+        "programs read their keys"
+    )
+
+
 def stretch_for(clients: int) -> int:
     """Return the factor by which heartbeats and polls slow down with this many clients (see `clients.pacing`)."""
     return 1 + clients // CLIENTS_PER_STRETCH

@@ -26,6 +26,9 @@ from msgspec import Struct
 
 COORDINATOR, CLIENT, SUBMITTER, VIEWER = ROLES = ("coordinator", "client", "submitter", "viewer")
 PREFIX = b"tsc1-"
+# The id of a submitter's token begins with this if a coordinator has printed it for the cluster's owner. The token's
+# key covers the id, and coordinators of every release copy it into the credential.
+OWNERS_TOKEN = "owner-"
 SIGNATURE_BYTES = 64
 KEY_BYTES = 32
 # The number of hex digits in a client's id. With 80 bits, finding another key with the same id is infeasible.
@@ -61,6 +64,11 @@ class Credential(Struct, array_like=True, frozen=True, gc=False):
     key: bytes  # The holder's public key.
     begins_s: int  # The start of validity, in Unix time.
     expires_s: int = 0  # The end of validity, in Unix time, or 0 for none.
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether the holder's programs need a sandbox (see `view.guests`)."""
+        return self.role == SUBMITTER and not self.token.startswith(OWNERS_TOKEN)
 
 
 FULL_ACCESS = Credential("", COORDINATOR, "", "", b"", 0)  # The rights of a peer that holds the secret.

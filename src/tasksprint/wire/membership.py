@@ -22,6 +22,7 @@ class Introduction(WireMessage, tag="introduction", frozen=True, gc=False):
     members: Members
     address: Text
     rules: int = 1  # The newest state machine version that the sender supports (view/rules.py).
+    takes_guests: bool = True  # Whether the sender runs the schedulers of guests (view/guests.py).
 
 
 class ChangeMembers(WireMessage, tag="change_members", frozen=True, gc=False):

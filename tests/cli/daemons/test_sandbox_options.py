@@ -25,7 +25,7 @@ def test_a_root_client_switches_user_or_logs_how_to(
     assert ("nodes run as root" in caplog.text) is not exists
 
 
-def test_keys_are_hidden_by_default_or_else_a_warning_is_logged(
+def test_keys_are_hidden_by_default_or_else_the_daemon_is_labelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path / "home"))
@@ -37,7 +37,7 @@ def test_keys_are_hidden_by_default_or_else_a_warning_is_logged(
         assert words[words.index(str(tmp_path / "home" / "secrets")) - 1] == "--tmpfs"
     monkeypatch.setenv("PATH", str(tmp_path))
     assert confine(None, *where) == (None, ["sandbox:none"])
-    assert "programs of users can read the keys" in caplog.text
+    assert not caplog.text, "a cluster that only its owner uses is healthy without a sandbox"
     assert confine("none", *where) == (None, [])
     with pytest.raises(Failure, match="install bubblewrap"):
         confine("keys", *where)

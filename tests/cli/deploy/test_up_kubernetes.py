@@ -35,6 +35,13 @@ def test_the_manifests_refer_to_each_other_consistently() -> None:
     assert all("group-coordinator-2.group:7101" in json.dumps(spec["template"]) for spec in specs)
 
 
+@pytest.mark.parametrize(("options", "value"), [([], ""), (["--sandbox", "none"], "none")])
+def test_the_daemons_run_without_a_sandbox_only_if_that_is_chosen(options: list[str], value: str) -> None:
+    for stateful_set in printed(*options)[-2:]:
+        (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+        assert {"name": "TASKSPRINT_SANDBOX", "value": value} in container["env"]
+
+
 def test_each_cluster_keeps_its_secret(tmp_path: Path) -> None:
     assert secret("--nodes", "3") == secret("--nodes", "5") != secret("--cluster", "other")
     assert (tmp_path / "kubernetes" / "tasksprint.secret").stat().st_mode & 0o777 == 0o600

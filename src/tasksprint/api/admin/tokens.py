@@ -20,9 +20,9 @@ from tasksprint.submitter.login import write_login
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire import token as tokens
-from tasksprint.wire.credentials import is_pass
+from tasksprint.wire.credentials import OWNERS_TOKEN, is_pass
 
-_FULL_ID = re.compile("[0-9a-f]{8}")
+_FULL_ID = re.compile(f"({OWNERS_TOKEN})?[0-9a-f]{{8}}")
 
 
 async def create_token(

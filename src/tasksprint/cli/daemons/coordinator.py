@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tasksprint.basics.members import Member, Members, founders
-from tasksprint.basics.names import host_of, is_loopback
+from tasksprint.basics.names import NO_SANDBOX, host_of, is_loopback
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.daemons import Daemon, owned_option, refuse_if_in_use, serve, stop
@@ -132,8 +132,8 @@ def coordinator(number: int | None, peers: str | None, join: str | None, **optio
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.processes import SystemProcesses
 
-    config = replace(config, starting=max(config.starting, available_cores()))
-    program_sandbox, _ = confine(sandbox, None, config.folder, options["secret_file"])
+    program_sandbox, applied = confine(sandbox, None, config.folder, options["secret_file"])
+    config = replace(config, starting=max(config.starting, available_cores()), takes_guests=NO_SANDBOX not in applied)
     server: CoordinatorServer | None = None
 
     def make() -> CoordinatorServer:

@@ -30,8 +30,8 @@ sandbox_option = click.option(
     type=click.Choice(KINDS),
     envvar="TASKSPRINT_SANDBOX",
     help="Run users' programs in bubblewrap. With `keys`, they cannot read this process's keys or other users' "
-    "data. With `bwrap`, they can also write only to their job's directories.  [default: keys, if bubblewrap "
-    "works]",
+    "data. With `bwrap`, they can also write only to their job's directories.  Without this option and "
+    "without a working bubblewrap, only the programs of the cluster's owner run.  [default: keys]",
 )
 
 
@@ -65,7 +65,8 @@ def confine(
         scratch: The directory in which the daemon keeps its jobs, if that is not `folder`.
 
     Returns:
-        The sandbox or None, and labels that describe the restrictions in effect.
+        The sandbox or None, and labels that describe the restrictions in effect. They include `names.NO_SANDBOX` if the
+        default sandbox does not work.
 
     Raises:
         Failure: The requested sandbox does not work, or the user cannot be changed.
@@ -120,7 +121,7 @@ def _sandbox(
     except NoSandbox as error:
         if kind is not None:
             raise
-        _logger.warning("programs of users can read the keys of this process: %(why)s", {"why": error})
+        _logger.info("only the programs of the cluster's owner will run here, because %(why)s", {"why": error})
         return None, NONE
 
 

@@ -30,6 +30,7 @@ from tasksprint.deploy.deployment import (
     stop_deployment,
 )
 from tasksprint.limits import GPUS_MAX
+from tasksprint.programs.sandbox import KINDS
 
 
 @click.command("ssh", short_help="On machines that you can reach with SSH.")
@@ -80,6 +81,12 @@ def up_ssh(
     type=PathArgument(),
     help="The file with the cluster's secret.  [default: ~/.tasksprint/kubernetes/CLUSTER.secret, created if missing]",
 )
+@click.option(
+    "--sandbox",
+    type=click.Choice(KINDS),
+    help="The daemons' --sandbox. Most pods cannot run bubblewrap. With `none`, they still run the programs of users "
+    "who have a submitter's token, which can then read the cluster's secret.  [default: refuse those programs]",
+)
 @launcher_options(
     "tasksprint",
     slots_help="Node processes per client, and the cores that it requests.  [default: 2]",
@@ -87,7 +94,7 @@ def up_ssh(
 )
 def up_kubernetes(
     nodes: int, image: str, disk: str, gpus: int, secret_file: Path | None, cluster: str, only_print: bool,
-    slots: int | None, memory: str | None, labels: str | None, client_timeout: int,
+    slots: int | None, memory: str | None, labels: str | None, client_timeout: int, sandbox: str | None,
 ) -> None:  # fmt: skip
     """Print manifests for `kubectl apply -f -`.
 
@@ -108,7 +115,9 @@ def up_kubernetes(
     if image.split() != [image]:
         raise click.UsageError(f"--image {image!r} is not the name of an image")
     slots, size = slots or kubernetes.DEFAULT_SLOTS, size_of("--memory", memory)
-    spec = kubernetes.ClusterSpec(cluster, nodes, image, disk, slots, size, gpus, labels or "", client_timeout)
+    spec = kubernetes.ClusterSpec(
+        cluster, nodes, image, disk, slots, size, gpus, labels or "", client_timeout, sandbox or ""
+    )
     for manifest in kubernetes.manifests(spec, kubernetes.cluster_secret(cluster, secret_file, report)):
         # Do not escape non-ASCII characters: YAML cannot read the surrogate pairs that JSON would write for some.
         click.echo(f"---\n{json.dumps(manifest, indent=2, ensure_ascii=False)}")

@@ -47,6 +47,7 @@ from tasksprint.coordinator.core.read_index import PendingReads
 from tasksprint.coordinator.core.ticks import Ticks
 from tasksprint.coordinator.requests.callers import Callers
 from tasksprint.coordinator.requests.client_requests import Sessions
+from tasksprint.coordinator.requests.guests import check_new_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import (
     LOGGED,
@@ -108,10 +109,12 @@ class Coordinator:
         disk: int = 0,
         trusted: bool = True,
         rulebook: Rulebook = RULES,
+        takes_guests: bool = True,
     ) -> None:
         """Recover a coordinator from its journal.
 
         `members` are the members at the first start. `Replica` documents `records`, `snapshot`, `disk` and `trusted`.
+        `takes_guests` is false if this machine's sandbox does not work (see `view.guests`).
         """
         self.id = id
         if snapshot is None:
@@ -124,9 +127,10 @@ class Coordinator:
             records=records, snapshot=snapshot, disk=disk, trusted=trusted, known=members,
         )  # fmt: skip
         self.schedulers = SchedulerInstances(self.machine, id)
+        self.schedulers.handover.takes_guests[id] = takes_guests
         self.now_ms = now_ms
         self.waiting = HeldRequests(self._send, Callers(self, self._send, self._offer), self.schedulers.effects)
-        self.progress = Progress(self.waiting.callers.counts)
+        self.progress = Progress(self.waiting.callers.counts, self.schedulers.handover.barred)
         # True if this coordinator is the leader and serves requests. A new leader starts serving once its first
         # operation in the log (Begin) has been applied.
         self.leading = False
@@ -174,6 +178,7 @@ class Coordinator:
                 self.divergence.on_digest(source, message.index, message.digest)
             elif isinstance(message, wire.Introduction):
                 self.membership.rules[source] = message.rules
+                self.schedulers.handover.takes_guests[source] = message.takes_guests
             else:
                 self.replica.step(source, message, now_ms)
         # These messages may include a follower's acknowledgement, which can form a quorum together with this leader's
@@ -293,7 +298,13 @@ class Coordinator:
         if self.machine.job_number(message.job_id) is not None:
             self._answer(link, message)
         else:
+            check_new_job(self.machine, self.schedulers.handover, message.spec)
             self._offer(Submit(message.job_id, message.spec), lambda: self._answer(link, message))
+
+    def _open_calls(self, link: int, message: wire.OpenCalls) -> None:
+        if not message.reconnecting and self.machine.called_job(message.job_id, message.spec) is None:
+            check_new_job(self.machine, self.schedulers.handover, message.spec)
+        self.waiting.callers.open(link, message)
 
     def _job_request(self, link: int, message: wire.JobRequest | wire.OtherRequest) -> None:
         """Add a request about a job to the log, even if the job is unknown here: a newer leader may know the job."""
@@ -319,7 +330,7 @@ class Coordinator:
     _HANDLERS: dict[type, Callable[..., None]] = {
         wire.JoinRequest: _ask_admission,
         wire.ChangeMembers: lambda self, *args: self.membership.request_change(*args, self.machine.rules, self.now_ms),
-        wire.OpenCalls: lambda self, *args: self.waiting.callers.open(*args),
+        wire.OpenCalls: _open_calls,
         wire.SendCalls: lambda self, *args: self.waiting.callers.calls(*args),
         wire.RegisterClient: lambda self, *args: self._sessions.register(*args),
         wire.OfferResults: lambda self, *args: self._sessions.offer_results(*args),

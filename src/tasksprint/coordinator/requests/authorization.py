@@ -80,7 +80,8 @@ def admitted(
         Refused: If the role does not allow the request, or the job is known to belong to another user.
     """
     if isinstance(message, wire.SubmitJob | wire.OpenCalls):
-        message = replace(message, spec=replace(message.spec, privileged=bearer.role == COORDINATOR))
+        spec = replace(message.spec, privileged=bearer.role == COORDINATOR, is_guest=bearer.is_guest)
+        message = replace(message, spec=spec)
     if bearer.role == COORDINATOR:
         return message
     if not isinstance(message, _ALLOWED_MESSAGES.get(bearer.role, ())):

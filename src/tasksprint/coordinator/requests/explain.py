@@ -92,6 +92,8 @@ def _outputs(machine: Machine, job: JobState, progress: Progress) -> Explanation
 
 
 def _obstacle(machine: Machine, job: JobState, progress: Progress) -> Explanation:
+    if barred := progress.idle(job.number):
+        return Explanation(barred["idle"])
     report = machine.status_job(job)
     if report["unplaceable"]:
         return explain_task(machine, job, report["unplaceable_tasks"][0]["task"], progress)

@@ -7,14 +7,14 @@ leader learns it. An autoscaler resends its status in each round.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 import msgspec
 
 from tasksprint import limits
 from tasksprint.view.state.records import JobState
-from tasksprint.view.vocabulary import call_label
+from tasksprint.view.vocabulary import call_label, lacks_sandbox
 from tasksprint.wire.messages import CallCounts
 from tasksprint.wire.scaling import ScalingStatus
 
@@ -24,7 +24,9 @@ ROWS_SHOWN = 100
 class Progress:
     """The latest progress of each attempt, and the jobs for which each client is still starting a node."""
 
-    def __init__(self, call_counts: Mapping[int, CallCounts] | None = None) -> None:
+    def __init__(self, call_counts: Mapping[int, CallCounts] | None = None, barred: Container[int] = ()) -> None:
+        """`barred` has the jobs whose schedulers this coordinator must not run, because it has no sandbox."""
+        self._barred = barred
         self._call_counts = {} if call_counts is None else call_counts
         # Maps (job, task, attempt) to (client, progress in thousandths). The least recently updated entry is first.
         self._reported: dict[tuple[int, int, int], tuple[str, int]] = {}
@@ -52,6 +54,12 @@ class Progress:
         """Return the field that a job's status gains if its Executor has reported the counts of its calls."""
         counts = self._call_counts.get(job)
         return {"calls": msgspec.to_builtins(counts)} if counts is not None and counts.stages else {}
+
+    def idle(self, job: int) -> dict[str, str]:
+        """Return the field that a job's status gains while no coordinator runs its scheduler."""
+        if job not in self._barred:
+            return {}
+        return {"idle": f"its scheduler cannot run, because {lacks_sandbox('the available coordinators')}"}
 
     def starting(self, job: int) -> list[str]:
         """Return the clients that are still fetching the job's program files or starting a node for it."""

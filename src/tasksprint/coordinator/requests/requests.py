@@ -558,4 +558,5 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return asdict(explain_task(machine, job, query.task, progress))
     scaling, shown = progress.autoscaler, ("counts", "why", "error", "queued", "problem", "fatal")
     autoscaler = {} if scaling is None else {"autoscaler": {name: getattr(scaling, name) for name in shown}}
-    return {**machine.status_job(job), **progress.calls(job.number), "running": progress.rows(job), **autoscaler}
+    unlogged = {**progress.calls(job.number), **progress.idle(job.number), "running": progress.rows(job), **autoscaler}
+    return {**machine.status_job(job), **unlogged}

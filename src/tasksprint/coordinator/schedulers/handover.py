@@ -11,6 +11,9 @@ So a leader whose instance was given up asks the other coordinators, at every ti
 
 A follower restarts an instance that was given up, with exponential backoff. Until the instance gets past the failure,
 the follower delays its campaigns, so that it becomes leader only if no other coordinator can.
+
+A coordinator whose sandbox does not work starts no instance for a guest's job (`view.guests`). It delays its campaigns
+too, and as the leader it resigns if a coordinator that takes guests replies. Otherwise the job waits.
 """
 
 from __future__ import annotations
@@ -49,6 +52,9 @@ class Handover:
         self.others = others  # The ids of the other voters.
         # If another coordinator has not replied for this long, its instance counts as neither healthy nor failed.
         self.silent_ms = 2 * ELECTION_MS
+        # Whether this coordinator and each other one that has introduced itself run the schedulers of guests.
+        self.takes_guests = {id: True}
+        self.barred: set[int] = set()  # The running jobs whose schedulers this coordinator must not start.
         self.given_up: dict[int, GivenUp] = {}  # The local failures, by job number.
         # Each other coordinator's latest reply about its scheduler instance: job number -> coordinator id -> (time,
         # reply).
@@ -56,6 +62,11 @@ class Handover:
         # For each job whose scheduler failed here, when this leader began to ask the other coordinators about their
         # instances.
         self._asked_since: dict[int, int] = {}
+
+    @property
+    def has_guest_host(self) -> bool:
+        """Whether some voter is known to run the schedulers of guests."""
+        return any(self.takes_guests.get(voter) for voter in (self.id, *self.others))
 
     # --- Local instances ---
 
@@ -79,6 +90,7 @@ class Handover:
         return [job for job, last in self.given_up.items() if time_ms >= last.retry_ms]
 
     def forget(self, job: int) -> None:
+        self.barred.discard(job)
         for table in (self.given_up, self._replies, self._asked_since):
             table.pop(job, None)
 
@@ -102,13 +114,20 @@ class Handover:
 
         Return None if the leader needs more replies from the other coordinators first.
         """
-        fault = self.judge(state, time_ms)
-        if fault == UNKNOWN:
-            return None
         # Limit how often one job can make a leader resign. Otherwise a scheduler that fails on whichever coordinator
         # leads could keep the cluster without a leader.
         recent = [when for when, _, _ in state.handovers if time_ms - when < HANDOVERS_MS]
-        if fault == MACHINE and len(recent) < HANDOVERS_MAX:
+        may_resign = len(recent) < HANDOVERS_MAX
+        if state.number in self.barred:
+            replies = self._replies.get(state.number, {}).items()
+            heard = (source for source, (when, _) in replies if time_ms - when < self.silent_ms)
+            return (
+                HandOver(ballot, state.number, error) if may_resign and any(map(self.takes_guests.get, heard)) else None
+            )
+        fault = self.judge(state, time_ms)
+        if fault == UNKNOWN:
+            return None
+        if fault == MACHINE and may_resign:
             return HandOver(ballot, state.number, error)
         return FailJob(ballot, state.number, error)
 

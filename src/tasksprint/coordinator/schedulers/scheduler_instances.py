@@ -73,6 +73,7 @@ NEVER_FINISHED = (
     "the scheduler has not finished the job, and it will get no more events: every task has ended, and an "
     "ordered scheduler is only told about tasks; call finish or fail"
 )
+BARRED = "it has no working sandbox, and the job's user has only a submitter's token"
 FEED_EVENTS = 1_000
 FEED_BYTES = 4 * limits.MIB
 _Rest = ParamSpec("_Rest")
@@ -158,7 +159,7 @@ class SchedulerInstances:
         `behind` is True if more entries are about to be applied.
         """
         for job in changed.started:
-            if self.leading:
+            if self.leading or self._is_barred(job):
                 self.start(job)
             else:
                 self.cold[job] = self.machine.time_ms + limits.WARM_MS
@@ -178,7 +179,7 @@ class SchedulerInstances:
         for job in self.handover.due(self.machine.time_ms) if not self.leading else ():
             if job in self.instances and self.instances[job].state == "stopped":
                 self.start(job)
-        return bool(self.handover.given_up)
+        return bool(self.handover.given_up or self.handover.barred)
 
     @contains_errors
     def start(self, job: int) -> None:
@@ -187,6 +188,10 @@ class SchedulerInstances:
         state = self.machine.job(job)
         if state is None or state.state != "running" or state.spec.caller:
             return  # The job has ended, or a caller (such as an Executor) drives it and it has no scheduler.
+        if self._is_barred(job):
+            self.handover.barred.add(job)
+            self.instances[job] = SchedulerInstance(job, 0, state.generation, "stopped", 0, 0, b"", error=BARRED)
+            return
         self._next_copy += 1
         seq, saved = state.saved
         base = state.trusted_digest if state.trusted > (seq + 1, 0) else self.machine.answer_digest(job, seq) or b""
@@ -197,6 +202,10 @@ class SchedulerInstances:
         program = self.machine.program(state.spec.program) if state.spec.program else None
         saved_state = saved if seq else None
         self.effects.append(StartScheduler(job, self._next_copy, state.job_id, state.spec, program, saved_state, seq))
+
+    def _is_barred(self, job: int) -> bool:
+        state = self.machine.job(job)
+        return state is not None and state.spec.is_guest and not self.handover.takes_guests[self.handover.id]
 
     def stop(self, job: int, *, ended: bool) -> None:
         instance = self.instances.pop(job, None)

@@ -80,6 +80,7 @@ class Config(Struct, frozen=True):
     moved: Mapping[int, str] = {}
     # The maximum number of one user's schedulers that may be starting at the same time.
     starting: int = limits.SCHEDULERS_STARTING
+    takes_guests: bool = True  # False if the default sandbox does not work (see `view.guests`).
 
     @property
     def address(self) -> str:
@@ -134,7 +135,7 @@ class CoordinatorServer:
         handlers = Handlers(on_up=self._link_up, on_messages=self._requests, on_closed=self._link_closed)
         table: Callable[[], Members] = lambda: self.core.membership.members  # noqa: E731
         joining = TokenJoin(config.cluster, config.secret, table, self.logger, calendar).handlers
-        own = wire.Introduction(config.members, config.address, config.rulebook.newest)
+        own = wire.Introduction(config.members, config.address, config.rulebook.newest, config.takes_guests)
         self.peers = PeerLinks(config.id, own, identity, self.logger, self._on_peer_messages, self._peer_gone)
         self.peers.addresses.update(config.moved)
         kinds = {"peer": self.peers.handlers, "join": joining, "client": handlers, "submit": handlers}
@@ -206,6 +207,7 @@ class CoordinatorServer:
                 config.id, members, secrets.randbits(32), self.now_ms(), records=records,
                 snapshot=journal.snapshot, tick_ms=config.tick_ms, client_timeout_ms=config.client_timeout_ms,
                 disk=journal.number, trusted=journal.is_original, rulebook=config.rulebook,
+                takes_guests=config.takes_guests,
             )  # fmt: skip
         except UnknownRules as error:
             raise ForeignData(str(error)) from None

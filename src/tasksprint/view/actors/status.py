@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from tasksprint.limits import GRACE_MAX_S
+from tasksprint.view import guests
 from tasksprint.view.actors import hosts, saved_states
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, Actor, JobState, SavedActor, Task
-from tasksprint.view.vocabulary import ActorState
+from tasksprint.view.vocabulary import ActorState, lacks_sandbox
 
 HOLDERS_NAMED = 4
 
@@ -81,6 +84,8 @@ def _without_host(state: ClusterState, job: JobState, actor: Actor, step: Task) 
     clients, need = hosts.could_host(state, actor), actor.need
     if not state.live_clients:
         return ActorState.NO_CLIENT, "it cannot get a slot, because no client is alive"
+    if not clients and hosts.could_host(state, replace(actor, need=guests.chosen_need(need))):
+        return ActorState.UNPLACEABLE, f"it cannot get a slot, because {lacks_sandbox('the suitable clients')}"
     if not clients:
         return ActorState.UNPLACEABLE, f"it cannot get a slot, because no live client has {_needs(actor)}"
     if hosts.best(hosts.usable(state, job, actor, step), actor, step) is not None:
@@ -95,7 +100,7 @@ def _without_host(state: ClusterState, job: JobState, actor: Actor, step: Task) 
 
 def _needs(actor: Actor) -> str:
     need = actor.need
-    gpus, labels = gpu_labels.wanted(need.labels), gpu_labels.others(need.labels)
+    gpus, labels = gpu_labels.wanted(need.labels), gpu_labels.others(guests.chosen_labels(need.labels))
     parts = [f"{need.slots} slot{'s' * (need.slots != 1)}"]
     parts += [f"{gpus} GPU{'s' * (gpus != 1)}"] if gpus else []
     parts += [f"{need.memory >> 20} MiB of memory"] if need.memory else []

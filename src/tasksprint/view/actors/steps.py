@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from tasksprint.limits import ACTORS_MAX, ARGS_BYTES, CORES_MAX, LABELS_MAX, MEMORY_MAX, NAME_CHARS
+from tasksprint.view import guests
 from tasksprint.view.actors import hosts, saved_states
 from tasksprint.view.operations import ACTOR_FAILED, DefineActor, EndActor
 from tasksprint.view.placement import backoff
@@ -36,7 +37,7 @@ def define(state: ClusterState, job: JobState, action: DefineActor) -> None:
     if known is not None:
         known.description = action.description
     else:
-        need = Need(action.cores, tuple(sorted(set(action.labels))), action.memory)
+        need = Need(action.cores, tuple(sorted(set(guests.required_labels(job, action.labels)))), action.memory)
         job.actors[action.actor] = Actor(
             action.actor, action.name, action.kind, need, action.is_stream, action.description
         )

@@ -13,6 +13,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tasksprint.limits import NAME_CHARS
+from tasksprint.view import guests
 from tasksprint.view.actors import steps
 from tasksprint.view.jobs import decisions, events, jobs, withdrawals
 from tasksprint.view.operations import (
@@ -171,7 +172,7 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
     if action.task != job.next_task:
         state.refuse("not the next call", job)
         return
-    problem = decisions.validate_task(state, job, action)
+    problem = decisions.validate_task(state, job, action) or _why_barred(state, job, action)
     job.next_task += 1
     if problem:
         action = StartTask(action.task, action.name[:NAME_CHARS], b"null")
@@ -180,6 +181,14 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
     tasks.start(state, job, action, ("call", action.task if action.cause == -1 else action.cause))
     if problem:
         tasks.fail(state, job, job.tasks[action.task], f"refused: {problem}")
+
+
+def _why_barred(state: ClusterState, job: JobState, action: StartTask) -> str:
+    """Return an error if the call is for one client, and that takes no guests. Its caller would wait forever."""
+    for label in action.labels:
+        if label in state.live_clients and guests.is_barred(job, state.clients[label]):
+            return f"client {label} has no working sandbox, so it runs no programs of this user"
+    return ""
 
 
 def acknowledge(job: JobState, heard: int) -> None:

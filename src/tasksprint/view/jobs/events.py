@@ -18,6 +18,7 @@ from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
 from tasksprint.basics import codec
+from tasksprint.view import guests
 from tasksprint.view.operations import pack
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import OPEN, Event, JobState, SavedState
@@ -96,7 +97,7 @@ def release_ordered(state: ClusterState, job: JobState) -> None:
 
 
 def client_event(state: ClusterState, job: JobState, kind: str, client: str) -> None:
-    if job.state != "running" or job.spec.caller:
+    if job.state != "running" or job.spec.caller or guests.is_barred(job, state.clients.get(client)):
         return
     if job.decided == 0:
         job.early.append((kind, client))

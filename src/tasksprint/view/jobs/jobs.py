@@ -7,6 +7,8 @@ from collections import Counter
 from itertools import islice
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from tasksprint.basics.names import is_id
 from tasksprint.legacy.view import earlier_rules
 from tasksprint.limits import (
@@ -151,6 +153,8 @@ def submit(state: ClusterState, operation: Submit) -> None:
     number = state.next_job
     state.next_job += 1
     spec = operation.spec if state.rules.has_companions else earlier_rules.spec_of_version_5(operation.spec)
+    if not state.rules.sandboxes_guests:
+        spec = replace(spec, is_guest=False)  # Legacy: release 0.6 ignores the field, and all replicas must agree.
     job = JobState(number, operation.job_id, spec, started_ms=state.time_ms, answers=[(0, b"")])
     job.began_s = state.utc_s
     state.jobs[number] = job

@@ -15,6 +15,7 @@ from heapq import heapify, heappop, heappush, heapreplace
 from typing import Final
 
 from tasksprint.limits import ASSIGNED_BYTES, ASSIGNED_MAX_BYTES, WAITING_PER_SLOT, ZERO_CORE_ATTEMPTS_MAX
+from tasksprint.view import guests
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity_index import Heap, labels_of
 from tasksprint.view.state.cluster_state import ClusterState
@@ -42,7 +43,11 @@ def fits(client: Client, need: Need) -> bool:
     labels = need.labels
     if client.only and client.only not in labels:
         return False
-    return not labels or all(label in client.labels or label == client.id for label in labels)
+    return not labels or all(carries(client, label) for label in labels)
+
+
+def carries(client: Client, label: str) -> bool:
+    return label in client.labels or label == client.id or (label == guests.GUEST and guests.are_taken_by(client))
 
 
 def load(client: Client, kind: int) -> int:

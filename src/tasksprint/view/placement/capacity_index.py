@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 
 from tasksprint.limits import MEMORY_MAX
+from tasksprint.view import guests
 from tasksprint.view.state.records import Client, ClientPool, Need
 
 ANY_LABEL = ""  # A pseudo-label that every client has.
@@ -19,7 +20,7 @@ Heap = list[tuple[int, str]]  # A heap of (load, client id). Entries may be stal
 
 def labels_of(client: Client) -> tuple[str, ...]:
     """Return the labels under which the client is indexed, including its own id."""
-    return (ANY_LABEL, client.id, *client.labels)
+    return (ANY_LABEL, client.id, *client.labels, *[guests.GUEST] * guests.are_taken_by(client))
 
 
 class CapacityIndex:

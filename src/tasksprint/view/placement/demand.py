@@ -6,6 +6,7 @@ from itertools import islice
 
 from msgspec import Struct
 
+from tasksprint.view import guests
 from tasksprint.view.placement import task_queues
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import ClusterState
@@ -46,12 +47,13 @@ def measure(state: ClusterState) -> Demand:
     refused: Counter[Need] = Counter()
     has_limits = any(client.ends_ms for client in clients)
     for job, task, count in _unassigned(state):
-        tasks[task_queues.need_of(task)] += count
+        need = guests.chosen_need(task_queues.need_of(task))  # An autoscaler cannot tell where a sandbox will work.
+        tasks[need] += count
         if has_limits and time_limits.needs_time(job, task) and any(time_limits.refusals(state, job, task)):
-            refused[task_queues.need_of(task)] += count
+            refused[need] += count
     for source in (_reruns(state), _actors(state), *(_assigned(state, client) for client in clients)):
         for need, count in source:
-            tasks[need] += count
+            tasks[guests.chosen_need(need)] += count
     loads = [
         ClientLoad(
             client.id, Need(client.slots, client.labels, client.memory),

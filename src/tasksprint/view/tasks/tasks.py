@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from tasksprint.basics import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
+from tasksprint.view import guests
 from tasksprint.view.client_changes import CACHED, Drop, Keep
 from tasksprint.view.jobs import events, stage_counts
 from tasksprint.view.operations import ACTOR_FAILED, Done, LongStart, StartTask, pack_prerequisites
@@ -64,7 +65,7 @@ def start(state: ClusterState, job: JobState, action: StartTask, cause: tuple[in
     seed = codec.seed64("cache", known_as) if known_as else codec.seed64(job.spec.seed, "task", *cause)
     inputs = tuple(dict.fromkeys([one for one, _ in action.prerequisites])) if action.prerequisites else ()
     prerequisites = pack_prerequisites(action.prerequisites)
-    task = Task(number, spec_of(state, action), action.args, prerequisites, seed, inputs=inputs)
+    task = Task(number, spec_of(state, action, job), action.args, prerequisites, seed, inputs=inputs)
     task.identity = known_as
     job.tasks[number] = task
     job.started += 1
@@ -99,9 +100,11 @@ def begin(state: ClusterState, job: JobState, task: Task) -> None:
         enqueue(state, job, task)
 
 
-def spec_of(state: ClusterState, action: StartTask) -> TaskSpec:
-    """Return the interned TaskSpec for the action."""
+def spec_of(state: ClusterState, action: StartTask, job: JobState | None = None) -> TaskSpec:
+    """Return the interned TaskSpec for the action, with what `job` requires of all its tasks."""
     spec = TaskSpec.of(action)
+    if job is not None and job.spec.is_guest:
+        spec = replace(spec, labels=guests.required_labels(job, spec.labels))
     if spec.limit and not state.rules.has_limits:
         spec = replace(spec, limit=None)  # Legacy: release 0.2 ignores the field, and all replicas must agree.
     if len(state.specs) >= SPECS_KEPT:
