@@ -318,6 +318,7 @@ JOBS_KEPT: Final = 100
 # The maximum number of ids of removed jobs that are remembered, each for MESSAGE_MS, so that a retried submission does
 # not start the job again.
 JOB_IDS_KEPT: Final = 10_000
+REMOVALS_KEPT: Final = 10_000  # A client that returns learns of at most this many removed jobs.
 
 
 def part_bytes(size: int) -> int:

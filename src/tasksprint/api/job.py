@@ -191,7 +191,9 @@ class Job:
         self._call(lambda connection: control.cancel_job(connection, self.id))
 
     def remove(self) -> None:
-        """Delete the output files, the result and the logs of an ended job from the cluster.
+        """Delete the output files, the result, the logs, the input copies and the uploads of an ended job.
+
+        Input copies and uploads stay if another job of the same user has used them too.
 
         Raises:
             ClusterError: The job is still running.

@@ -39,6 +39,7 @@ from tasksprint.client.data.output_store import OutputStore
 from tasksprint.client.data.permits import Permits
 from tasksprint.client.data.result_builder import ResultBuilder
 from tasksprint.client.data.result_copier import ResultCopier
+from tasksprint.client.data.shared_items import INPUT_COPIES, PROGRAM_FILES, UPLOAD, SharedItems
 from tasksprint.client.data_dir import Trace, client_id, save_coordinators, set_aside, set_aside_checkpoints
 from tasksprint.client.effect_errors import contain
 from tasksprint.client.logs import peak_memory
@@ -54,6 +55,7 @@ from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.sdk.files import BESIDE
 from tasksprint.storage import disk
 from tasksprint.storage.cached_results import CachedResults
+from tasksprint.storage.job_uses import JobUses
 from tasksprint.storage.result_store import ResultStore
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import EffectLoop, Identity, Link, Server
@@ -123,7 +125,15 @@ class Agent:
         old = LogRetention(logs, self.result_store.remover.call, config.calendar)
         in_steps = lambda steps: self.turns.in_steps(steps)  # noqa: E731
         self.logs = JobLogs(logs, config.folder / "programs", clock, in_steps, old)
-        self.input_copies = InputCopies(config.folder / "files", self.result_store.remover, config.calendar, in_steps)
+        self.input_copies: InputCopies = InputCopies(
+            config.folder / "files", self.result_store.remover, config.calendar, in_steps,
+            lambda info, name: self.shared_items.used(info, INPUT_COPIES, name),
+        )  # fmt: skip
+        uses = JobUses(config.folder / "uses.db", config.calendar)
+        self.shared_items: SharedItems = SharedItems(
+            uses,
+            {INPUT_COPIES: self.input_copies.remove, UPLOAD: self.cache.remove, PROGRAM_FILES: self.programs.remove},
+        )
         self.fetch_queue = FetchQueue(self.fetcher, self.job_folder, self, self.logs.fetched)
         self._disk_space, self._trace = disk.FreeSpaceCheck(config.folder, self.loop.time), Trace(config.trace, self.id)
         self.output_store = OutputStore(
@@ -143,8 +153,8 @@ class Agent:
         on_error = lambda effect, error: contain(self.core, effect, error, self._with_advice)  # noqa: E731
         self.turns = EffectLoop(self._performers(), self._send_heartbeat, contain=on_error, clock=clock)
         old.count()
-        self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, old.expire)
-        self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, self.input_copies.expire)
+        for expire in (old.expire, self.input_copies.expire, uses.expire):
+            self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, expire)
         self.now_ms, self.soon = self.turns.now_ms, self.turns.soon
         self.dialer = CoordinatorDialer(self, config.coordinators, self._coordinator_messages)
 
@@ -170,6 +180,7 @@ class Agent:
             effects.DropResult: self._do_drop,
             effects.DropFetched: self._do_drop_fetched,
             effects.DropJob: self._do_drop_job,
+            effects.EraseJobs: self._do_erase_jobs,
             **self.output_store.performers,
             effects.DropLeftovers: self._do_drop_leftovers,
             effects.Defect: lambda effect: self.logger.error("%s", effect.text, exc_info=effect.error),
@@ -336,6 +347,7 @@ class Agent:
         self._node_jobs[effect.node] = effect.info.job
         self.logs.begin(effect.info)
         if effect.info.program:
+            self.shared_items.used(effect.info, PROGRAM_FILES, effect.info.program)
             folder = self.job_folder(effect.info.job_id) / PROGRAM
             self.programs.unpacked(effect.info.program, folder, lambda error: self._start_node(effect, folder, error))
         else:
@@ -510,6 +522,7 @@ class Agent:
         self.logs.ended(attempt_id, result.digest)
         if (attempt := self.core.live(attempt_id)) is not None and needs_caching(attempt, result):
             attempt.is_cached = self.cache.put(attempt.assign.cache_key, result, attempt.assign.name == GIVEN)
+            self._cache_used(attempt.assign.job, attempt.assign.cache_key)
         self.core.result_made(attempt_id, result, self.now_ms())
         if attempt is not None:
             self.fetch_server.made(attempt, result)
@@ -618,6 +631,12 @@ class Agent:
         cached = effect.cached
         folder = self.job_folder(effect.job_id) / "tasks" / f"{cached.task}.{CACHED}"
         self.core.restored(effect.job, cached.task, self.cache.get(cached.key, cached.digest, folder), self.now_ms())
+        self._cache_used(effect.job, cached.key)
+
+    def _cache_used(self, job: int, key: bytes) -> None:
+        """Record a job's use of a kept upload. The result of a cached call is meant to outlast its job."""
+        if job in self.core.jobs and self.cache.is_upload(key):
+            self.shared_items.used(self.core.jobs[job].info, UPLOAD, key.hex())
 
     # --- Deleting stored data ---
 
@@ -634,9 +653,14 @@ class Agent:
         self.turns.in_steps(self.result_store.drop_job(effect.job_id))
         self.uploads.end_job(effect.job)
         self.input_copies.end_job(effect.job)
+        self.shared_items.end_job(effect.job)
         self._task_folders.pop(effect.job, None)
         self.logs.end(effect.job)
         self.result_store.remover.remove([self.programs.end_job(self.job_folder(effect.job_id))])
+
+    def _do_erase_jobs(self, effect: effects.EraseJobs) -> None:
+        self.logs.erase(effect.removals)
+        self.shared_items.remove(effect.removals)
 
     def _do_drop_leftovers(self, effect: effects.DropLeftovers) -> None:
         with contextlib.suppress(OSError):  # Files that cannot be removed here are found again at the next start.

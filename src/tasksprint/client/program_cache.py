@@ -59,6 +59,11 @@ class ProgramCache:
         except OSError:
             return folder
 
+    def remove(self, hash: str) -> None:
+        """Delete a program's cached file. A job that still needs it downloads it again."""
+        with contextlib.suppress(OSError):
+            (self._folder / hash).unlink()
+
     def resend_requests(self) -> None:
         """Request all missing chunks again after a reconnect, since responses on the old connection are lost."""
         for hash, data in self._parts.items():

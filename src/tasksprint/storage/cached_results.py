@@ -58,7 +58,7 @@ class CachedResults:
 
     def put(self, key: bytes, result: Result, is_upload: bool = False) -> bool:
         """Keep a result in place of any other with this key. Return False if it does not fit or cannot be written."""
-        self._remove(key.hex())
+        self.remove(key.hex())
         size, limit = max(result.size, LEAST_BYTES), self._limit()
         if size > limit - (self._size - self._uploads_size if is_upload else 0):
             return False
@@ -86,8 +86,11 @@ class CachedResults:
                 if key.hex() in self._uploads:
                     self._uploads.move_to_end(key.hex())
                 return Result(digest, pieces, sum(piece.size for piece in pieces.values()))
-        self._remove(key.hex())
+        self.remove(key.hex())
         return None
+
+    def is_upload(self, key: bytes) -> bool:
+        return key.hex() in self._uploads
 
     def make_room(self) -> None:
         """Give way to other files that have filled the disk. This is cheap enough to call before every task."""
@@ -102,14 +105,15 @@ class CachedResults:
             return self._budget
 
     def _add(self, key: str, entry: _Entry) -> None:
-        self._remove(key)
+        self.remove(key)
         self._entries[key] = entry
         self._size += entry.size
         if entry.name.endswith(UPLOAD):
             self._uploads[key] = entry.size
             self._uploads_size += entry.size
 
-    def _remove(self, key: str) -> None:
+    def remove(self, key: str) -> None:
+        """Delete the result with this key, in hexadecimal. Jobs that use it have links of their own."""
         if (entry := self._entries.pop(key, None)) is not None:
             self._size -= entry.size
             self._uploads_size -= self._uploads.pop(key, 0)
@@ -117,7 +121,7 @@ class CachedResults:
 
     def _evict(self, size: int) -> None:
         while self._size > size:
-            self._remove(next(iter(self._uploads or self._entries)))
+            self.remove(next(iter(self._uploads or self._entries)))
 
 
 def _directories(folder: Path) -> list[tuple[int, str]]:

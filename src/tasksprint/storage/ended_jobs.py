@@ -118,6 +118,10 @@ class EndedJobs:
 
         self._transact(work, None)
 
+    def flush_log(self) -> None:
+        """Empty SQLite's write-ahead log, which still has the records of removed jobs."""
+        self._transact(lambda file: file.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone(), None)
+
     def record(self, job_id: str) -> bytes | None:
         return self._value("record", job_id)
 
@@ -179,6 +183,7 @@ class EndedJobs:
             raise sqlite3.DatabaseError(later_version(version, VERSION))
         file.execute("PRAGMA journal_mode = WAL")  # In WAL mode, a write does not need a sync.
         file.execute("PRAGMA synchronous = NORMAL")
+        file.execute("PRAGMA secure_delete = ON")  # A removed record may have had credentials in its variables.
         file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         file.execute(_TABLE)
         if "row" not in [name for _, name, *_ in file.execute("PRAGMA table_info(jobs)")]:

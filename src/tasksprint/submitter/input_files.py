@@ -57,17 +57,23 @@ class SubmittedFiles:
     """Makes a job's input files available on the clients. Call `settle` first, and `close` when the job is over."""
 
     def __init__(
-        self, connection: ClusterConnection, listing: Any, job: str, note: Callable[[str], None] = lambda text: None
+        self,
+        connection: ClusterConnection,
+        listing: Any,
+        job: str,
+        note: Callable[[str], None] = lambda text: None,
+        job_id: str = "",
     ) -> None:
         """Prepare to distribute the files in `listing`, which comes from `data.inputs.listing.grouped`.
 
-        `job` is the job's name. `note` is called with progress messages for the user.
+        `job` is the job's name, and `job_id` the id that it will get. `note` is called with progress messages for the
+        user.
         """
         self.copies = False  # Whether the clients read copies under COPIES instead of the original files.
         self.same_times = False  # Whether all clients see the originals, with the same modification times.
         self._connection, self._listing, self._note = connection, listing, note
         # The spec of the auxiliary job that checks and copies the files. Users see its name in job lists.
-        self._spec = JobSpec(f"input files of {job}"[:NAME_CHARS], [], NODE, b"null", 0)
+        self._spec = JobSpec(f"input files of {job}"[:NAME_CHARS], [], NODE, b"null", 0, belongs_to=job_id)
         self._files = [(decoded(path), size) for path, size, _ in files(listing)]
         self._clients = ClientList(connection.query)
         self._calls: CallerJob

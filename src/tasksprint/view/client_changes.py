@@ -35,6 +35,7 @@ class JobInfo(Change, tag="job", frozen=True, gc=False):
     called: bool = False
     owner: str = ""
     actors: list[int] = []  # The numbers of the job's actors that the client hosts.
+    belongs_to: str = ""  # The id of the job whose input files this job copies, or "".
 
 
 class JobEnded(Change, tag="job_ended", frozen=True, gc=False):
@@ -164,6 +165,16 @@ class KeepOutputs(Change, tag="keep_outputs", frozen=True, gc=False):
 class DropOutputs(Change, tag="drop_outputs", frozen=True, gc=False):
     """Tells the client to delete the outputs that it retains for the job."""
 
+
+class Removal(Struct, array_like=True, frozen=True, gc=False):
+    """A job that a user has removed (see view/jobs/removals.py). It is sent in a message of its own."""
+
+    index: int  # The log entry.
+    job_id: str
+    user: str  # The job's data is deleted only if this user owns it. An empty string matches any owner.
+
+
+NO_REMOVAL = Removal(0, "", "")
 
 AnyChange = (
     JobInfo | JobEnded | Assign | Supplier | Suppliers | Cancel | GiveBack | Drop | Keep

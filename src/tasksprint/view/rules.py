@@ -116,6 +116,7 @@ class Rules:
     feeds_idle_slots: bool = _since(10)  # Each tick moves queued tasks to all clients that have room for them.
     remembers_blamed_clients: bool = _since(10)  # A dead client is not forgotten while it counts against a task.
     sandboxes_guests: bool = _since(10)  # A guest's job runs only where the sandbox works, or is turned off.
+    lists_removals: bool = _since(10)  # Removed jobs are listed, so that clients delete their data.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

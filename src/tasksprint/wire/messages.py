@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 
 from tasksprint.limits import CLIENT_TIMEOUT_MS, CORES_MAX, RUNNING_MAX
 from tasksprint.paxos.messages import AnyMessage
-from tasksprint.view.client_changes import AnyChange
+from tasksprint.view.client_changes import AnyChange, Removal
 from tasksprint.view.operations import AnyReport, Held, JobSpec, Running
 from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import queries
@@ -141,6 +141,8 @@ class Poll(WireMessage, tag="poll", frozen=True, gc=False):
     client: Text
     incarnation: int
     known: int  # The number of the last `View` message that the client has received.
+    # The last removed job that the client has been told of. Legacy: a client before 0.7 cannot decode `RemovedJobs`.
+    removal: Removal | None = None
 
 
 class Alive(WireMessage, tag="alive", frozen=True, gc=False):
@@ -208,6 +210,12 @@ class View(WireMessage, tag="view", frozen=True, gc=False):
     changes: list[AnyChange]
     more: bool = False  # Whether the changes continue in the next View.
     heartbeat_ms: int = 0  # The `sent_ms` of the client's last logged heartbeat, or 0 if this leader has logged none.
+
+
+class RemovedJobs(WireMessage, tag="removed_jobs", frozen=True, gc=False):
+    """Tells a client to delete the data of the jobs that users have removed since `Poll.removal`, oldest first."""
+
+    removals: list[Removal]
 
 
 class Pace(WireMessage, tag="pace", frozen=True, gc=False):
@@ -540,6 +548,7 @@ FromCoordinator = (
     Registered
     | Offered
     | View
+    | RemovedJobs
     | Pace
     | Unregistered
     | NotLeader

@@ -12,8 +12,11 @@ from tests.client.harness import INFO, assign
 from tasksprint.apps.files.layout import KEPT, NODE, REPLICATION, kept_for
 from tasksprint.basics.names import user_folder_name
 from tasksprint.client.data.input_copies import UNUSED_S, InputCopies
+from tasksprint.client.data.shared_items import INPUT_COPIES, SharedItems
 from tasksprint.data.inputs.ranges import COPIES
 from tasksprint.storage import remover
+from tasksprint.storage.job_uses import JobUses
+from tasksprint.view.client_changes import Removal
 
 NAME = "0abc"
 
@@ -24,7 +27,15 @@ class Client:
         self.work.mkdir(parents=True)
         self.now_s = time.time()
         at_once = SimpleNamespace(remove=remover._remove)
-        self.copies = InputCopies(self.files, at_once, lambda: self.now_s, lambda steps: deque(steps, 0))
+        self.copies = InputCopies(self.files, at_once, lambda: self.now_s, lambda steps: deque(steps, 0), self.used)
+        self.items = SharedItems(JobUses(folder / "uses.db", lambda: self.now_s), {INPUT_COPIES: self.copies.remove})
+
+    def used(self, info, name):
+        self.items.used(info, INPUT_COPIES, name)
+
+    def remove(self, job, user=""):
+        self.copies.end_job(job)
+        self.items.remove([Removal(1, f"job{job}", user)])
 
     def store(self, user, name=NAME):
         """Store a set for a user, or without one as release 0.6 did."""
@@ -75,3 +86,35 @@ def test_the_copies_of_all_users_expire_unless_they_are_used(client):
     client.copies.end_job(2)
     client.start_task(3, "dora", NODE, "keep")
     assert [each.exists() for each in (unowned, unused, active, checked)] == [False, False, True, True]
+
+
+def test_copies_are_deleted_with_the_last_job_that_has_used_them(client):
+    annas, bobs = client.store("anna"), client.store("bob")
+    client.start_node(1, "anna")
+    client.start_task(2, "anna", NODE, "has", belongs_to="job3")  # Job 3 runs no task on this client.
+    client.copies.end_job(2)
+    client.start_node(4, "bob")
+    client.remove(1)
+    client.remove(3, "bob")
+    assert annas.exists()
+    client.remove(3, "anna")
+    assert (annas.exists(), bobs.exists()) == (False, True)
+
+
+def test_copies_survive_while_a_script_of_an_earlier_release_submits_a_job_for_them(client):
+    copies = client.store("anna")
+    client.start_node(1, "anna")
+    client.start_task(2, "anna", NODE, "has")
+    client.remove(1)
+    assert copies.exists()
+    client.copies.end_job(2)
+    client.start_node(3, "anna")
+    client.remove(3)
+    assert not copies.exists()
+
+
+def test_adopted_copies_are_deleted_with_their_original(client):
+    client.store(None)
+    client.start_node(1, "anna")
+    client.remove(1)
+    assert not list(client.files.rglob("input"))

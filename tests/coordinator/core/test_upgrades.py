@@ -92,7 +92,7 @@ def test_an_old_release_stops_under_new_rules(cluster: CoreHarness, has_snapshot
     assert run_and_check(cluster).machine.rules == 2
     late = next(id for id in (1, 2, 3) if id != cluster.leader().id)
     if has_snapshot:
-        cluster.cores[late]._compaction.restart(soon=True)
+        cluster.cores[late]._compaction.restart()
         cluster.later(100)
         with pytest.raises(Exception, match="version 2 of its rules, .* up to version 1: install the release"):
             install(cluster, late, OLD)

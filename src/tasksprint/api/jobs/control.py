@@ -17,7 +17,9 @@ async def cancel_job(connection: ClusterConnection, job_id: str) -> None:
 
 
 async def remove_job(connection: ClusterConnection, job_id: str) -> None:
-    """Delete the output files, the result and the logs of an ended job.
+    """Delete the output files, the result, the logs, the input copies and the uploads of an ended job.
+
+    The clients delete their part in the background, and one that is away does so when it returns.
 
     A submitter may have the outputs before the second retained copy is complete. The job ends shortly afterwards, so
     this function waits for that.

@@ -48,7 +48,7 @@ async def submitted(
         await submit(connection, job_id, job.spec, job.program)
         yield job_id
         return
-    files = SubmittedFiles(connection, listing, job.spec.name, note)
+    files = SubmittedFiles(connection, listing, job.spec.name, note, job_id)
     try:
         await files.settle()
         if files.copies:

@@ -62,7 +62,7 @@ def fetch(job: str, cluster: ClusterOptions, output: Path | None) -> None:
 @click.argument("names", nargs=-1, required=True, metavar="JOB...")
 @on_cluster()
 def rm(names: tuple[str, ...], cluster: ClusterOptions) -> None:
-    """Remove ended jobs, with their outputs, results and logs."""
+    """Remove ended jobs, with their outputs, results, logs, input copies and uploads."""
 
     async def work(connection: ClusterConnection) -> None:
         for name in names:

@@ -13,6 +13,7 @@ This module follows each attempt from its `Assign` to its final report. It deleg
     slots          which node runs which attempt
     checkpoints    saving checkpoints and resuming from them
     side_effects   attempts that must never run twice at the same time
+    removals       deleting the data of jobs that users have removed
     requests       requests from other clients for pieces of results
 
 Two cases need care:
@@ -46,6 +47,7 @@ from tasksprint.client.core.reconciliation import (
 )
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, JobRecord, PieceId, running
 from tasksprint.client.core.redial import Overload
+from tasksprint.client.core.removals import Removals
 from tasksprint.client.core.session import ClientSession
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.client.core.slots import Slots
@@ -105,6 +107,7 @@ class ClientCore:
         self.session = ClientSession(client, nonce, address, slots, labels, coordinators, now_ms)
         self.results = ResultTable(self._effects, held)
         self.kept = RetainedOutputs(self._effects, self._report)
+        self._removals = Removals(self._effects, self.jobs)
         self._inventory = Inventory(self.results)
         self._assembler = ChangeAssembler(self.results, self._inventory, self._job_info)
         self.input_tracker = InputTracker(client, self._effects, self.results, self, self._report)
@@ -201,6 +204,9 @@ class ClientCore:
         match message:
             case wire.View():
                 self._view(message)
+            case wire.RemovedJobs() if message.removals:
+                self.session.removal = message.removals[-1]
+                self._removals.add(message.removals)
             case wire.Pace():
                 self.session.paced(message)
             case wire.Registered():
@@ -355,6 +361,7 @@ class ClientCore:
         self.numbers.pop(job_id, None)
         self.checkpoints.end_job(number)
         self._effects.append(effects.DropJob(number, job_id))
+        self._removals.release()
 
     # --- Lifecycle of an attempt ---
 

@@ -12,7 +12,7 @@ from typing import overload
 from msgspec import Struct
 
 from tasksprint.client.core.records import ResolvedInput
-from tasksprint.view.client_changes import Assign, CachedResult, JobInfo
+from tasksprint.view.client_changes import Assign, CachedResult, JobInfo, Removal
 from tasksprint.wire.messages import PieceData, ToCoordinator
 from tasksprint.wire.results import Piece, Result
 
@@ -269,6 +269,12 @@ class DropJob(BaseEffect, frozen=True, gc=False):
     job_id: str
 
 
+class EraseJobs(BaseEffect, frozen=True, gc=False):
+    """Delete the logs of removed jobs, and the input copies, uploads and program files that no other job has used."""
+
+    removals: list[Removal]
+
+
 class KeepOutputs(BaseEffect, frozen=True, gc=False):
     """Collect the outputs of a job and store them on this client, so that they outlast the job.
 
@@ -340,6 +346,7 @@ Effect = (
     | DropResult
     | DropFetched
     | DropJob
+    | EraseJobs
     | KeepOutputs
     | DropOutputs
     | KeepOnly

@@ -15,6 +15,7 @@ from tasksprint.client.core.lease import Lease
 from tasksprint.client.core.records import AttemptId
 from tasksprint.client.core.redial import Overload
 from tasksprint.client.core.report_queue import ReportQueue
+from tasksprint.view.client_changes import NO_REMOVAL
 from tasksprint.view.operations import AnyReport, Done, Held, Lost, Running
 from tasksprint.wire import messages as wire
 
@@ -39,6 +40,7 @@ class ClientSession:
         self.reports = ReportQueue(now_ms)
         self.incarnation = 0  # The number that identifies the session, or 0 while the client is not registered.
         self.known = 0  # The number of the latest update from the leader that this client has applied.
+        self.removal = NO_REMOVAL  # The last removed job that this process has been told of, in any session.
         # Whether the next poll must request the client's whole state, instead of only the changes since update `known`.
         self.needs_full_update = False
         self.leaving = False
@@ -198,7 +200,7 @@ class ClientSession:
     # --- Polling and reports ---
 
     def poll(self) -> None:
-        self._send(wire.Poll(self.client, self.incarnation, 0 if self.needs_full_update else self.known))
+        self._send(wire.Poll(self.client, self.incarnation, 0 if self.needs_full_update else self.known, self.removal))
 
     def offer(self, parts: Iterable[tuple[int, list[Held]]]) -> None:
         """Send the list of this client's stored results in numbered batches.

@@ -15,7 +15,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tasksprint.apps.files.layout import KEPT, NODE, REPLICATION, kept_for
+from tasksprint.apps.files.layout import KEPT, NODE, is_copying, kept_for
 from tasksprint.basics.names import user_folder_name
 from tasksprint.client.data_dir import to_trash
 from tasksprint.data.inputs.ranges import COPIES
@@ -30,9 +30,18 @@ class InputCopies:
     """The directory `files` of a client's data directory."""
 
     def __init__(
-        self, folder: Path, remover: Remover, calendar: Callable[[], float], in_steps: Callable[[Iterator[None]], None]
+        self,
+        folder: Path,
+        remover: Remover,
+        calendar: Callable[[], float],
+        in_steps: Callable[[Iterator[None]], None],
+        on_use: Callable[[JobInfo, str], None],
     ) -> None:
-        """`in_steps` runs a generator step by step, for work that would otherwise block the event loop."""
+        """`in_steps` runs a generator step by step, for work that would otherwise block the event loop.
+
+        `on_use` is called when a job uses a set, with the name by which `remove` deletes it.
+        """
+        self._on_use = on_use
         self._folder, self._remover, self._calendar, self._in_steps = folder, remover, calendar, in_steps
         self._in_use: dict[int, Path] = {}  # The set of each job that is active on this client, by job number.
 
@@ -50,7 +59,7 @@ class InputCopies:
 
     def task_starts(self, info: JobInfo, assign: Assign) -> None:
         """Record which set a task of `apps.files` checks or stores. Other tasks are ignored."""
-        if info.node == NODE or info.node[:-1] == REPLICATION:
+        if is_copying(info.node):
             with contextlib.suppress(ValueError, TypeError, KeyError):
                 if _NAME.fullmatch(name := json.loads(assign.args)["name"]):
                     self._use(info, name, is_submitted=info.node != NODE)
@@ -59,6 +68,11 @@ class InputCopies:
 
     def end_job(self, job: int) -> None:
         self._in_use.pop(job, None)
+
+    def remove(self, name: str) -> None:
+        path = self._folder / name
+        self._delete(path)
+        self._delete(self._folder / path.name)  # Legacy: the set that it was adopted from.
 
     def expire(self) -> None:
         """Delete the sets that have not been used for UNUSED_S, and what interrupted tasks have left."""
@@ -76,6 +90,8 @@ class InputCopies:
 
     def _use(self, info: JobInfo, name: str, *, is_submitted: bool) -> None:
         path = self._in_use[info.job] = self._folder / user_folder_name(info.owner) / name
+        if is_submitted or info.belongs_to:  # Legacy: a script of release 0.6 does not say for which job it copies.
+            self._on_use(info, f"{path.parent.name}/{name}")
         with contextlib.suppress(OSError):  # The node finds out that the set is missing.
             if is_submitted and not os.path.lexists(path) and (self._folder / name).is_dir():
                 self._adopt(self._folder / name, path)
@@ -96,7 +112,7 @@ class InputCopies:
 
     def _delete(self, path: Path) -> None:
         """Delete a set unless it is in use. It is moved away first, so that no job sees a part of it."""
-        if path not in self._in_use.values():
+        if os.path.lexists(path) and path not in self._in_use.values():
             self._remover.remove([to_trash(self._folder.parent, [path])])
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from io import FileIO
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,8 +14,9 @@ import msgspec
 from msgspec import Raw
 
 from tasksprint import limits
+from tasksprint.apps.files.layout import is_copying
 from tasksprint.basics.job_variables import hidden
-from tasksprint.basics.names import folder_name
+from tasksprint.basics.names import folder_name, is_id
 from tasksprint.client.core.effects import Input, Run
 from tasksprint.client.core.records import AttemptId, PieceId
 from tasksprint.client.host.machine_load import MachineLoad
@@ -25,7 +26,7 @@ from tasksprint.client.logs.recent_activity import OTHERS, Answer, RecentActivit
 from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.client.logs.task_times import TaskTimes
 from tasksprint.client.task_inputs import STEP_INPUTS
-from tasksprint.view.client_changes import JobInfo
+from tasksprint.view.client_changes import JobInfo, Removal
 from tasksprint.view.vocabulary import call_label
 from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.task_log import VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
@@ -157,6 +158,8 @@ class _OpenLogs(NamedTuple):
     output: NodeOutputFile
     tasks: TaskLog
     times: TaskTimes
+    # Whether the job only copies input files. Its logs name those files, and no user would remove it.
+    is_transient: bool
 
 
 class JobLogs:
@@ -196,6 +199,7 @@ class JobLogs:
                 NodeOutputFile(folder / PRINTED),
                 TaskLog(folder / TASKS, info, self._in_steps),
                 TaskTimes(folder / TIMES, self._epoch_s),
+                is_copying(info.node),
             )
 
     def printed(self, job: int, source: str, text: str, task: int = 0) -> None:
@@ -254,7 +258,7 @@ class JobLogs:
     def end(self, job: int) -> None:
         """Close the logs of a job that has ended. They remain readable."""
         if job in self._logs:
-            printed, tasks, times = self._logs.pop(job)
+            printed, tasks, times, is_transient = self._logs.pop(job)
             self._tails.pop(job, None)
             self._reports.pop(job, None)
             printed.close()
@@ -262,6 +266,13 @@ class JobLogs:
             times.flush()
             self._recently_ended.append((job, times))
             self._old.ended(tasks.path.parent.name)
+            if is_transient:
+                self._old.erase([tasks.path.parent.name])
+
+    def erase(self, removals: Sequence[Removal]) -> None:
+        """Delete the logs of removed jobs in the background, unless a log shows that its job is another user's."""
+        valid = (each for each in removals if is_id(each.job_id))
+        self._old.erase(it.job_id for it in valid if not it.user or self.owner(it.job_id) in (None, it.user))
 
     def read(self, job_id: str, what: str, offset: int = 0) -> bytes:
         """Return the data that a `wire.GetLog` requests, or b"" if there is none. The job may have ended."""
@@ -295,7 +306,7 @@ class JobLogs:
         """Return the job's task log, including lines for the tasks that are still running."""
         path = self._folder(job_id) / TASKS
         running = b""
-        for _, tasks, _ in self._logs.values():
+        for _, tasks, _, _ in self._logs.values():
             if tasks.path == path:
                 tasks.flush()
                 running = tasks.running()
@@ -306,7 +317,7 @@ class JobLogs:
 
     def _times(self, job_id: str) -> bytes:
         path = self._folder(job_id) / TIMES
-        for _, _, times in self._logs.values():
+        for _, _, times, _ in self._logs.values():
             if times.path == path:
                 times.flush()
         try:
@@ -319,12 +330,12 @@ class JobLogs:
 
         Task names are hidden for the jobs for which `sees` returns False.
         """
-        for job, times in [*self._recently_ended, *((job, times) for job, (_, _, times) in self._logs.items())]:
+        for job, times in [*self._recently_ended, *((job, times) for job, (_, _, times, _) in self._logs.items())]:
             for span in times.unread_spans():
                 self._recent.add(job, span)
         self._recently_ended.clear()
         running = []
-        for job, (_, tasks, times) in self._logs.items():
+        for job, (_, tasks, times, _) in self._logs.items():
             for run, sent_s in tasks.running_tasks():
                 began_s = max(self._epoch_s + sent_s, times.free_since(run.node))
                 name, call = (run.assign.name, call_label(run.assign.args)) if sees(job) else (OTHERS, "")

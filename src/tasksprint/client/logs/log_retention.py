@@ -12,7 +12,7 @@ import heapq
 import os
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -66,9 +66,19 @@ class LogRetention:
     def ended(self, name: str) -> None:
         self._later(self._keep, name)
 
+    def erase(self, names: Iterable[str]) -> None:
+        """Delete these directories, unless their jobs are active. `names` is iterated in the background."""
+        self._later(self._erase, names)
+
     def expire(self) -> None:
         """Delete the logs that have exceeded the age limit, even if no job has ended recently."""
         self._later(self._remove_old)
+
+    def _erase(self, names: Iterable[str]) -> None:
+        for name in names:
+            if name not in self._live:
+                self._bytes -= self._size(name)
+                shutil.rmtree(self._folder / name, ignore_errors=True)
 
     def _count(self) -> None:
         self._bytes = sum(self._size(name) for _, name in self._ended())

@@ -151,7 +151,7 @@ class Coordinator:
         self._reads = PendingReads()
         self.output = SchedulerOutput()
         self._outbox = Outbox()
-        self._compaction = Compaction()
+        self._compaction = Compaction(self.machine.index)
         # Entries that are decided but not yet applied, as (index, data).
         self._unapplied: deque[tuple[int, bytes]] = deque()
         self._apply_at = 0
@@ -346,6 +346,11 @@ class Coordinator:
         wire.ReportScaling: _report_scaling,
     }
 
+    @property
+    def compacted(self) -> int:
+        """The index up to which the log has been compacted, unless that failed. It soon passes every removal."""
+        return self._compaction.covered
+
     def status(self) -> dict[str, object]:
         """Return this coordinator's own status, for `tasksprint status`."""
         return {
@@ -463,7 +468,7 @@ class Coordinator:
         self.output.replace_machine(self.machine)
         for end in broken_sessions(self.machine, data) if self.leading else ():
             self._offer(end)
-        self._compaction.restart(soon=True)
+        self._compaction.restart()
 
     def _react(self, changed: Changed) -> None:
         """Pass the changes from newly applied entries on to the schedulers and the waiting requests."""
@@ -487,6 +492,8 @@ class Coordinator:
             self.waiting.callers.feed(job)
         for client in sorted(changed.clients):
             self.waiting.client_changed(self.machine, client)
+        if changed.removed:
+            self.waiting.jobs_removed(self.machine)
         for job in sorted(changed.jobs):
             state = self.machine.job(job)
             if state is not None:
@@ -569,7 +576,7 @@ class Coordinator:
         self._pending.proposed.clear()
         self.schedulers.replace_machine(self.machine)
         self.output.replace_machine(self.machine)
-        self._compaction.restart(soon=False)
+        self._compaction.installed(index)
 
     def _answer(self, link: int, message: wire.Request, error: str = "", data: bytes = b"") -> None:
         self._send(link, wire.Answer(message.request, error, data))

@@ -164,11 +164,11 @@ class KeepJob(CoordinatorEffect, frozen=True, gc=False):
     row: bytes = b""  # The job's row in job listings, as JSON.
 
 
-class ForgetJob(CoordinatorEffect, frozen=True, gc=False):
-    """Delete the archived record of a job that a user has removed."""
+class ForgetJobs(CoordinatorEffect, frozen=True, gc=False):
+    """Delete the archived records of jobs that users have removed."""
 
-    job_id: str
-    user: str  # The record is deleted only if this user owns the job. An empty string matches any owner.
+    # The id of each job, and the user who must own it. An empty string matches any owner.
+    jobs: list[tuple[str, str]]
 
 
 class ListEnded(CoordinatorEffect, frozen=True, gc=False):
@@ -227,7 +227,7 @@ Effect = (
     | KeepJob
     | AskEnded
     | ListEnded
-    | ForgetJob
+    | ForgetJobs
     | Pause
     | Defect
     | Halt

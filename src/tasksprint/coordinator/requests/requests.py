@@ -19,7 +19,8 @@ from tasksprint.coordinator.requests.callers import Callers, spans
 from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.validation import Refused, why_refused
-from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Suppliers
+from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Removal, Suppliers
+from tasksprint.view.jobs import removals
 from tasksprint.view.jobs.job_messages import published_since
 from tasksprint.view.machine import Machine
 from tasksprint.view.operations import CancelJob, Collected, Drain, KeepRule, Message, RemoveJob
@@ -51,8 +52,11 @@ KEPT_BYTES = 16
 ANSWER_BYTES = limits.FRAME_BYTES - limits.KIB
 # The maximum number of outputs in one job update. An output is small: two names and a few addresses.
 OUTPUTS_PER_UPDATE = 1_000
+REMOVALS_PER_MESSAGE = 500
 
-Answer = Registered | Unregistered | wire.Offered | NotLeader | View | wire.Pace | JobUpdate | wire.Answer
+Answer = (
+    Registered | Unregistered | wire.Offered | NotLeader | View | wire.RemovedJobs | wire.Pace | JobUpdate | wire.Answer
+)
 
 
 class HeldRegistration(NamedTuple):
@@ -69,6 +73,7 @@ class HeldPoll(Struct):
     incarnation: int
     known: int
     deadline_ms: int
+    removal: Removal | None = None  # See `wire.Poll`.
     has_rival: bool = False  # Whether a warning has named another process with this client's id.
 
 
@@ -235,12 +240,25 @@ class HeldRequests(Struct):
         state = machine.client(client)
         if state is None:
             return
-        held = self.polls[client] = HeldPoll(link, state.incarnation, known, now_ms + self._held_ms(link))
+        held = self.polls[client] = HeldPoll(
+            link, state.incarnation, known, now_ms + self._held_ms(link), message.removal
+        )
         self.clients_on.setdefault(link, {})[client] = None
         if known == 0:
             self.acked_sent.pop(client, None)
         if state.number > held.known or state.acked - self.acked_sent.get(client, -2) >= ACKS_PER_ANSWER:
             self.answer_poll(machine, client)
+        self._send_removals(machine, held)
+
+    def jobs_removed(self, machine: Machine) -> None:
+        for held in self.polls.values():
+            self._send_removals(machine, held)
+
+    def _send_removals(self, machine: Machine, held: HeldPoll) -> None:
+        if held.removal is not None and (new := removals.since(machine.world, held.removal)):
+            held.removal = new[-1]
+            for first in range(0, len(new), REMOVALS_PER_MESSAGE):
+                self.send(held.link, wire.RemovedJobs(new[first : first + REMOVALS_PER_MESSAGE]))
 
     def answer_poll(self, machine: Machine, client: str) -> None:
         """Send a client its changes. The poll stays open, and is answered again at the next change."""

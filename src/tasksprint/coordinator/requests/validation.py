@@ -76,6 +76,8 @@ def _check_spec(spec: JobSpec) -> str:
         return f"caller must be 'attached', 'detached' or empty, not {spec.caller[:NAME_CHARS]!r}"
     if spec.serves and not is_id(spec.serves):
         return "serves must be a valid job id"
+    if spec.belongs_to and not is_id(spec.belongs_to):
+        return "belongs_to must be a valid job id"
     if spec.grace_ms < 0:
         return "the grace time of a caller cannot be negative"
     if not 0 <= spec.values_bytes <= VALUES_MAX_BYTES:

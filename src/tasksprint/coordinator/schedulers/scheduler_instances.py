@@ -40,7 +40,7 @@ from tasksprint.coordinator.core.effects import (
     Defect,
     Effect,
     FeedScheduler,
-    ForgetJob,
+    ForgetJobs,
     LogScheduler,
     ResumeScheduler,
     SaveScheduler,
@@ -149,6 +149,8 @@ class SchedulerInstances:
 
     def begin(self) -> None:
         """Archive the ended jobs and start instances for the running jobs of a newly loaded state."""
+        if self.machine.world.removals:  # This coordinator may have been away when they were logged.
+            self.effects.append(ForgetJobs(list(self.machine.world.removals)))
         self.effects += [keep(self.machine, state) for state in self.machine.ended_jobs()]
         for state in self.machine.running_jobs():
             self.start(state.number)
@@ -175,7 +177,8 @@ class SchedulerInstances:
             self.start(next(iter(self.cold)))
         for state in changed.over:
             self.effects.append(keep(self.machine, state))
-        self.effects += [ForgetJob(job_id, user) for job_id, user in changed.removed]
+        if changed.removed:
+            self.effects.append(ForgetJobs(changed.removed))
         for job in self.handover.due(self.machine.time_ms) if not self.leading else ():
             if job in self.instances and self.instances[job].state == "stopped":
                 self.start(job)

@@ -31,7 +31,7 @@ class EndedJobQueries:
             effects.KeepJob: lambda effect: files.keep(effect, self._set_usage),
             effects.AskEnded: self._query,
             effects.ListEnded: self._list,
-            effects.ForgetJob: lambda effect: files.forget(effect, self._set_usage),
+            effects.ForgetJobs: lambda effect: files.forget(effect, self._set_usage),
         }
 
     def expire(self) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from tasksprint.basics.names import folder_name
-from tasksprint.coordinator.core.effects import ForgetJob, KeepJob
+from tasksprint.coordinator.core.effects import ForgetJobs, KeepJob
 from tasksprint.limits import JOB_LOG_BYTES, PROGRAM_CHUNK_BYTES
 from tasksprint.storage import StorageError
 from tasksprint.storage.ended_jobs import EndedJobs
@@ -164,11 +164,13 @@ class JobFiles:
         """Pass up to `limit` archived jobs with numbers below `before` to `done` (see `EndedJobs.rows`)."""
         self._submit(lambda: self._ended.rows(before, limit), done)
 
-    def forget(self, effect: ForgetJob, done: Callable[[dict[str, int]], None]) -> None:
-        """Delete a job from the archive. `done` receives the archive's usage statistics."""
+    def forget(self, effect: ForgetJobs, done: Callable[[dict[str, int]], None]) -> None:
+        """Delete jobs from the archive. `done` receives the archive's usage statistics."""
 
         def work() -> dict[str, int]:
-            self._ended.remove(effect.job_id, effect.user)
+            for job_id, user in effect.jobs:
+                self._ended.remove(job_id, user)
+            self._ended.flush_log()
             return self._ended.usage()
 
         self._submit(work, done)

@@ -49,12 +49,14 @@ from tasksprint.sdk import inheritance
 from tasksprint.storage import Disk, ForeignData, Journal, check_place
 from tasksprint.storage.errors import is_out_of_space
 from tasksprint.transport import EffectLoop, Handlers, Identity, Link, Server, parse_address
+from tasksprint.view.jobs import removals
 from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries, scheduler_protocol
 
 _logger = logging.getLogger(__name__)
 CHECK_INTERVAL_S = 1  # The interval of the periodic check of disk space and of the coordinators' addresses.
+COMPACTION_POLL_S = 0.02
 MANY_DECISIONS = 100  # Reading a scheduler's message with this many decisions takes a millisecond or two.
 _records = msgspec.msgpack.Decoder(AnyRecord)
 
@@ -450,7 +452,7 @@ class CoordinatorServer:
             if isinstance(message, wire.SchedulerLog):
                 self._ended_jobs.read_log(link, message)
             elif isinstance(message, wire.GetBackup):
-                link.send(wire.encode(self._backups.answer(self.core, link.data, message)))
+                self._send_backup(link, message, removals.last(self.core.machine.world).index)
             elif isinstance(message, wire.StatusRequest) and isinstance(query := message.query, queries.RecentActivity):
                 data = self._recent.to_json(query.job_id)
                 link.send(wire.encode(wire.Answer(message.request, "", data)))
@@ -459,6 +461,15 @@ class CoordinatorServer:
             else:
                 self.core.message(link.data, message, now_ms)
         self.turns.now()
+
+    def _send_backup(self, link: Link, message: wire.GetBackup, removed: int) -> None:
+        """Send a chunk of a backup. A new one waits until the jobs removed up to entry `removed` have left the log."""
+        if link.data not in self._links:
+            return
+        if not message.offset and self.core.compacted < removed:
+            self.loop.call_later(COMPACTION_POLL_S, self._send_backup, link, message, removed)
+        else:
+            link.send(wire.encode(self._backups.answer(self.core, link.data, message)))
 
     def _do_send(self, effect: effects.Send) -> None:
         link = self._links.get(effect.link)

@@ -27,7 +27,7 @@ from tasksprint.limits import (
 from tasksprint.view.actors import hosts
 from tasksprint.view.client_changes import JobEnded
 from tasksprint.view.clients import draining
-from tasksprint.view.jobs import companions, events
+from tasksprint.view.jobs import companions, events, removals
 from tasksprint.view.jobs import retained_outputs as kept
 from tasksprint.view.operations import (
     Finish,
@@ -153,13 +153,15 @@ def submit(state: ClusterState, operation: Submit) -> None:
     number = state.next_job
     state.next_job += 1
     spec = operation.spec if state.rules.has_companions else earlier_rules.spec_of_version_5(operation.spec)
-    if not state.rules.sandboxes_guests:
-        spec = replace(spec, is_guest=False)  # Legacy: release 0.6 ignores the field, and all replicas must agree.
+    if not (state.rules.sandboxes_guests and state.rules.lists_removals):
+        # Legacy: release 0.6 ignores these fields, and all replicas must agree.
+        spec = replace(spec, is_guest=False, belongs_to="")
     job = JobState(number, operation.job_id, spec, started_ms=state.time_ms, answers=[(0, b"")])
     job.began_s = state.utc_s
     state.jobs[number] = job
     state.current_job = number
     state.numbers[operation.job_id] = number
+    removals.reuse_id(state, job)
     state.touch(job)
     state.note("job", number)
     problem = validate_spec(state, operation.spec) if is_id(operation.job_id) else "its id is none"
@@ -515,6 +517,11 @@ def remove(state: ClusterState, operation: RemoveJob) -> None:
     if job is not None:
         forget(state, operation.job)
     state.changed.removed.append((operation.job_id, operation.user))
+    if state.rules.lists_removals and operation.job_id not in state.numbers:
+        removals.record(state, operation.job_id, operation.user)
+        program = state.programs.get(job.spec.program) if job is not None else None
+        if job is not None and program is not None and 0 <= program.ended < NOT_YET_USED:
+            del state.programs[job.spec.program]
 
 
 def size_of_ended(job: JobState) -> int:

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from tasksprint.basics.members import Members
 from tasksprint.limits import CHANGES_KEPT, CHANGES_KEPT_S, CLIENT_TIMEOUT_MS
-from tasksprint.view.client_changes import AnyChange
+from tasksprint.view.client_changes import AnyChange, Removal
 from tasksprint.view.operations import Ballot, Printed
 from tasksprint.view.placement.capacity_index import CapacityIndex
 from tasksprint.view.placement.task_queue_index import TaskQueueIndex
@@ -169,6 +169,7 @@ class ClusterState:
         self.ended: dict[int, None] = {}  # The numbers of the ended jobs, oldest first.
         # For each job that was recently dropped from `jobs`, its id and the time at which it was dropped, oldest first.
         self.left: dict[str, int] = {}
+        self.removals: dict[tuple[str, str], Removal] = {}  # By job id and user, oldest first.
         self.ended_count = 0
         self.programs: dict[str, Program] = {}
         # The result cache: a `result_cache.CacheEntry` for each key, least recently used first.

@@ -23,7 +23,8 @@ from msgspec.structs import replace
 from tasksprint.basics.members import Members
 from tasksprint.basics.snapshot_chunks import SnapshotChunk, SnapshotChunks
 from tasksprint.limits import MIB, SNAPSHOT_VERSION
-from tasksprint.view.jobs import jobs
+from tasksprint.view.client_changes import Removal
+from tasksprint.view.jobs import jobs, removals
 from tasksprint.view.jobs import retained_outputs as kept
 from tasksprint.view.operations import Ballot, JobSpec
 from tasksprint.view.placement import backoff, fair_share
@@ -145,6 +146,7 @@ _checkpoints = msgspec.msgpack.Decoder(list[tuple[int, Checkpoint]])
 _clients = msgspec.msgpack.Decoder(Clients)
 _known = msgspec.msgpack.Decoder(list[tuple[bytes, CacheEntry]])
 _kept = msgspec.msgpack.Decoder(list[KeptOutputs])
+_removals = msgspec.msgpack.Decoder(list[Removal])
 _holds = msgspec.msgpack.Decoder(Holds)
 NO_SPEC = JobSpec("", [], [], b"", 0)
 
@@ -175,6 +177,9 @@ class Writer:
             self._add(("pacing", 0, 0), SnapshotChunk(_encode(state.pacing)))
         if state.permits.limits:
             self._add(("permits", 0, 0), SnapshotChunk(permit_records.encode(state.permits)))
+        if state.removals:
+            mark = removals.last(state), len(state.removals)
+            self._add(("removals", 0, 0), self._same("removals", mark, list(state.removals.values())))
         for place, program in enumerate(state.programs.values()):
             for part, data in enumerate(program.parts):
                 self._add(("program", place, part), self._same(("program", place, part), data, data))
@@ -384,6 +389,8 @@ def read_piece(state: ClusterState, row: Row, piece: SnapshotChunk) -> None:
         state.pacing = _pacing.decode(data)
     elif kind == "permits":
         state.permits = permit_records.decode(data)
+    elif kind == "removals":
+        state.removals = {(each.job_id, each.user): each for each in _removals.decode(data)}
     elif kind == "clients":
         read_clients(state, _clients.decode(data))
     elif kind == "known":

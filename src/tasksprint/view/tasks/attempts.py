@@ -64,7 +64,7 @@ def job_info(job: JobState, client: Client) -> JobInfo:
     hosted = [actor.number for actor in job.actors.values() if (actor.host, actor.incarnation) == session]
     return JobInfo(
         job.number, job.job_id, spec.name, spec.node, spec.program, spec.seed, spec.values_bytes, bool(spec.caller),
-        spec.owner, hosted,
+        spec.owner, hosted, spec.belongs_to or spec.serves,
     )  # fmt: skip
 
 
