@@ -55,6 +55,8 @@ EXPECTED: dict[str, str] = {
     "leader change within an answer": "the leader changed between two chunks of a scheduler's answer",
     "scheduler crashed": "a scheduler instance crashed",
     "leadership handed over": "a leader resigned because it could not run a scheduler",
+    "guest refused": "a guest's job was refused, because no coordinator or no client had a sandbox",
+    "job removed while a client was down": "a client with the log of a job missed its removal",
     "scheduler saved": "a scheduler's state was saved",
     "scheduler restarted": "no scheduler instance matched the log, so a new generation started",
     "report parked": "a task's result was reported before the result of one of its inputs",

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter, SimulatedUser
+from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.job_follower import follow
@@ -16,6 +17,7 @@ from tasksprint.transfer.fetch import Fetcher
 from tasksprint.wire import messages as wire
 
 FETCHED_US = 300 * SECOND_US
+ERASED_US = 30 * SECOND_US
 
 
 class LaterFetcher(SimulatedSubmitter):
@@ -102,9 +104,24 @@ class OutputRetention:
         until(whole, FETCHED_US, "the outputs to be retained are never fully copied")
         state = cluster.shadow.world
         jobs = [(job.job_id, job.number) for job in state.jobs.values() if job.number in state.ended]
+
+        def has_log(client: SimulatedClient) -> bool:
+            return any(client.has_log(job_id) for job_id, _ in jobs)
+
+        are_listed = state.rules.lists_removals
+        away = [client for client in cluster.clients if has_log(client)][: cluster.world.between(0, 1)]
+        for client in away:
+            cluster.world.counters.hit("job removed while a client was down")
+            client.crash()
         remover = JobRemover(cluster, "tidier", jobs)
         remover.start()
         until(lambda: remover.is_done, FETCHED_US, "ended jobs cannot be removed")
+        for client in away:
+            if not client.running:
+                client.start()
+        until(lambda: all(client.is_up or not client.running for client in away), FETCHED_US, "a client does not start")
+        if are_listed:
+            until(lambda: not any(map(has_log, cluster.clients)), ERASED_US, "a client keeps the log of a removed job")
         until(
             lambda: not cluster.shadow.world.kept,
             FETCHED_US,

@@ -23,9 +23,11 @@ from tasksprint.submitter.outputs import FetchFailure
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import Identity
 from tasksprint.view.operations import JobSpec
+from tasksprint.view.vocabulary import lacks_sandbox
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 
+REFUSED_S = 0.5
 MISSING = "0" * 64  # The hash of a program that does not exist.
 
 
@@ -103,7 +105,7 @@ class SimulatedSubmitter(SimulatedUser):
         plan = self.plan
         if plan.program and self.world.chance(300):
             self.spawn(self._submit_without_program())
-        await submit(connection, plan.job_id, plan.spec, plan.program)
+        await self._submit_when_allowed(connection, plan.job_id, plan.spec, plan.program)
         self.submitted.set()
         self.world.after(0, self.when_submitted)
         if not self.is_logged(plan.job_id):
@@ -116,6 +118,19 @@ class SimulatedSubmitter(SimulatedUser):
         self.world.note(f"{self.name} ends: {outcome.state} {outcome.error}")
         fetcher.close()
         await connection.close()
+
+    async def _submit_when_allowed(
+        self, connection: ClusterConnection, job_id: str, spec: JobSpec, program: bytes = b""
+    ) -> None:
+        """Submit a job. If the cluster refuses it for lack of a sandbox, try again until that has been repaired."""
+        while True:
+            try:
+                return await submit(connection, job_id, spec, program)
+            except ClusterError as error:
+                if lacks_sandbox("") not in str(error):
+                    raise
+                self.world.counters.hit("guest refused")
+                await asyncio.sleep(REFUSED_S)
 
     async def _follow(self, connection: ClusterConnection, fetcher: Fetcher) -> Outcome:
         """Follow the job. If its retained outputs are offline, restart their clients, as the error tells a user to."""
@@ -138,7 +153,7 @@ class SimulatedSubmitter(SimulatedUser):
         """
         connection = self.connect()
         spec = msgspec.structs.replace(self.plan.spec, program=MISSING)
-        await submit(connection, f"{self.world.between(0, 1 << 60):032x}", spec)
+        await self._submit_when_allowed(connection, f"{self.world.between(0, 1 << 60):032x}", spec)
         self.world.counters.hit("job without its program")
         await connection.close()
 

@@ -1,11 +1,16 @@
-"""Planted bugs in access control and backups."""
+"""Planted bugs in access control, the removal of jobs, and backups."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tasksprint.coordinator.requests import authorization, requests
+from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.coordinator.shell import backups
 from tasksprint.selftest.plant_registry import CLUSTER, plant
 from tasksprint.sim.runtime.patch import Patch
+from tasksprint.view import guests
+from tasksprint.view.jobs import removals
 
 
 @plant(CLUSTER, "roles")
@@ -19,3 +24,29 @@ def jobs_of_others_shown(patch: Patch) -> None:
     """A user who joined with a token can see every job."""
     for module in (requests, authorization):
         patch.set(module, "not_yours", lambda *job: "")
+
+
+@plant(CLUSTER, "roles", "no sandbox")
+def guest_on_any_client(patch: Patch) -> None:
+    """The tasks of a guest are also placed on clients without a sandbox."""
+    patch.set(guests, "required_labels", lambda job, labels: tuple(labels))
+
+
+@plant(CLUSTER, "roles", "no sandbox")
+def guest_on_any_coordinator(patch: Patch) -> None:
+    """A coordinator without a sandbox starts the scheduler of a guest."""
+    patch.set(SchedulerInstances, "_is_barred", lambda self, job: False)
+
+
+@plant(CLUSTER, "keeping")
+def missed_removal_not_repeated(patch: Patch) -> None:
+    """A client that returns is not told of the jobs that were removed while it was away."""
+    patch.wrap(
+        requests.HeldRequests,
+        "poll",
+        lambda poll: (
+            lambda self, machine, link, message, now_ms: poll(
+                self, machine, link, replace(message, removal=removals.last(machine.world)), now_ms
+            )
+        ),
+    )

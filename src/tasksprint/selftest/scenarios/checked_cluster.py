@@ -19,6 +19,7 @@ from tasksprint.limits import MIB
 from tasksprint.selftest import plant_registry
 from tasksprint.selftest.checkers.all_of_clusters import cluster_checkers
 from tasksprint.selftest.checkers.digests import DigestChecker
+from tasksprint.selftest.checkers.guests import GuestChecker
 from tasksprint.selftest.checkers.idle_slots import IdleSlotChecker
 from tasksprint.selftest.checkers.leftovers import leftovers
 from tasksprint.selftest.checkers.relays import RelayChecker
@@ -27,6 +28,7 @@ from tasksprint.selftest.faults.coordinator_changes import CoordinatorChanges
 from tasksprint.selftest.faults.coordinator_disk_errors import DiskErrors
 from tasksprint.selftest.faults.drains import Drains
 from tasksprint.selftest.faults.firewall import FIREWALL, Firewall
+from tasksprint.selftest.faults.missing_sandboxes import MissingSandboxes
 from tasksprint.selftest.faults.poison_operations import PoisonOperations, applied
 from tasksprint.selftest.faults.small_limits import shrink_cluster
 from tasksprint.selftest.observers.failure_report import describe
@@ -76,6 +78,8 @@ class CheckedCluster(SimulatedCluster):
 
     def __init__(self, world: World):
         self.digests = DigestChecker()
+        self.roles = Roles(world)
+        self.sandboxes = MissingSandboxes(self, world, has_guests=self.roles.apply)
         super().__init__(world)
         self.uses_relays = FIREWALL in world.about
         self.is_equipped = False  # Whether the clients have GPUs, labels and a memory limit.
@@ -89,7 +93,7 @@ class CheckedCluster(SimulatedCluster):
         self.drains = Drains(self)
         self.full_disks = FullDisks(world, self.behaviour, self.clients)
         self.causes = StallCauses(self)
-        self.roles, self.retention = Roles(world), OutputRetention(world)
+        self.retention = OutputRetention(world)
         self.poison_operations = PoisonOperations(world)
         self.shadow_snapshots = world.between(0, 100)
         # The ids of all jobs whose submission is in the log. They are kept here because the replicated state forgets
@@ -110,7 +114,12 @@ class CheckedCluster(SimulatedCluster):
     # --- hooks that other scenarios override ----------------------------------------------------------------
 
     def _watch(self) -> CheckerSet:
-        return CheckerSet([*self._checkers(), self.digests], self.world)
+        return CheckerSet(
+            [*self._checkers(), self.digests, GuestChecker(self._is_guests, self.sandboxes.machines)], self.world
+        )
+
+    def _is_guests(self, job_id: str) -> bool:
+        return self.roles.apply and any(each.plan.job_id == job_id for each in self.submitters)
 
     def _count_coordinators(self) -> int:
         return (3, 3, 3, 3, 5, 1)[self.world.between(0, 5)]
@@ -196,6 +205,7 @@ class CheckedCluster(SimulatedCluster):
     def _run(self) -> None:
         world = self.world
         self._populate()
+        self.sandboxes.begin()
         self.behaviour.misbehave()
         self.behaviour.has_retry = self.allows_crash
         self.behaviour.has_spare = self.can_spare
@@ -269,6 +279,7 @@ class CheckedCluster(SimulatedCluster):
     # --- the end of the run ---------------------------------------------------------------------------------
 
     def _heal(self) -> list[SimulatedCoordinator]:
+        self.sandboxes.heal()
         self.disk_errors.heal()
         return super()._heal()
 
@@ -345,8 +356,9 @@ class CheckedCluster(SimulatedCluster):
         harmless.
         """
         if any(machine == host.name for host in self.coordinators.values()):
-            return True
+            return not self.sandboxes.machines
         awake = [client.name for client in self.clients if client.running and not client.paused]
+        awake = [name for name in awake if name not in self.sandboxes.machines]
         others = [name for name in awake if name != machine and not self.behaviour.is_impaired(name)]
         states = [state for state in map(self.shadow.client, others) if state is not None and state.alive]
         # Ignore clients close to their timeout, which may be declared dead before the failure is reported.

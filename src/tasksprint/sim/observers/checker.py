@@ -95,6 +95,9 @@ class Checker:
     def results_recovered(self, client: str, results: Set[tuple[str, int, int]]) -> None:
         """Called when a starting client finds results (job id, task, attempt) on its disk."""
 
+    def program_started(self, host: str, job_id: str) -> None:
+        """Called when a machine starts a scheduler or a node."""
+
     def task_started(self, machine: Machine, name: tuple[str, int], node: Any) -> None:
         """Called when a node starts a task, given as (job id, task number)."""
 

@@ -17,6 +17,7 @@ from tasksprint.client.data_dir import make_private
 from tasksprint.programs.processes import Processes
 from tasksprint.sim.faults.injected_exceptions import InjectedError, inject_into_effects
 from tasksprint.sim.faults.program_faults import Behaviour
+from tasksprint.sim.observers.checker import CheckerSet
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.hosts import Host
@@ -44,6 +45,7 @@ class ClientContext(Protocol):
     network: Network
     addresses: dict[int, str]
     behaviour: Behaviour
+    watch: CheckerSet
 
     def processes(self, host: Host) -> Processes: ...
     def ran(self, client: SimulatedClient, assign: Assign) -> None: ...
@@ -90,6 +92,10 @@ class WatchedAgent(Agent):
         if self._last_reconnect == (self.host.loop.turns, what):
             self.host.world.violate("refusals", f"{self.name} {what} twice in one event loop iteration")
         self._last_reconnect = (self.host.loop.turns, what)
+
+    def _do_start_node(self, effect: effects.StartNode) -> None:
+        self.host.cluster.watch.notify("program_started", self.host.name, effect.info.job_id)
+        super()._do_start_node(effect)
 
     def _do_run(self, effect: effects.Run) -> None:
         self.host.cluster.ran(self.host, effect.assign)
@@ -226,6 +232,9 @@ class SimulatedClient(Host):
         result_store = self.agent.result_store
         logs = [path.name.removesuffix(SUFFIX) for path in sorted(result_store._folder.glob("*" + SUFFIX))]
         return [*dict.fromkeys([*self.agent.core.numbers, *result_store._jobs, *logs])]
+
+    def has_log(self, job_id: str) -> bool:
+        return self.is_up and (self.folder / "logs" / job_id).exists()
 
     def outputs(self) -> list[str]:
         """Return the ids of the ended jobs whose outputs are still on the client's disk."""

@@ -121,6 +121,10 @@ class WatchedServer(CoordinatorServer):
             self.host.cluster.coordinator_sent(link.sender, effect.message)
         super()._do_send(effect)
 
+    def _run_scheduler(self, effect: effects.StartScheduler) -> None:
+        self.host.watch.notify("program_started", self.host.name, effect.job_id)
+        super()._run_scheduler(effect)
+
     def _do_feed(self, effect: effects.FeedScheduler) -> None:
         if effect.is_early:
             self.host.cluster.early_event_sent(self.host, self._job_ids[effect.job], effect.events[0].seq)
@@ -160,6 +164,7 @@ class SimulatedCoordinator(Host):
         self.voter = voter
         self.members = self.decided = members  # The last known membership, which is stored outside the journal.
         self.rulebook = cluster.rulebook  # The state machine rules of the release installed on this machine.
+        self.takes_guests = True  # False on a machine whose sandbox does not work.
         self.truth, self.watch = cluster.truth, cluster.watch
         self.disk = VirtualDisk(cluster.world, self.name)
         # A model of the journal that includes all requested writes, whether or not they are synced.
@@ -221,7 +226,7 @@ class SimulatedCoordinator(Host):
         address = f"{self.name}:{PORT}"
         config = Config(
             NAME, SECRET, self.voter, self.members, self.folder, told=address, decided=self.decided, keep=self._keep,
-            rulebook=self.rulebook,
+            rulebook=self.rulebook, takes_guests=self.takes_guests,
         )  # fmt: skip
         try:
             self.server = WatchedServer(
