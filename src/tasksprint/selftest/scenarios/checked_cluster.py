@@ -52,6 +52,7 @@ from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.view.clients import clients as view_clients
 from tasksprint.view.clients.liveness import silent_ms
 from tasksprint.view.operations import Submit, unpack_entry
 from tasksprint.view.placement import gpu_labels
@@ -189,6 +190,8 @@ class CheckedCluster(SimulatedCluster):
 
     def _prepare(self, patch: Patch) -> None:
         shrink_cluster(self.world, patch)
+        if self.retention.happens:  # The outputs on a client that the cluster has forgotten are rightly lost.
+            patch.set(view_clients, "CLIENTS_REMEMBERED", limits.CLIENTS_REMEMBERED)
 
     def _install_environment(self, folder: Path, patch: Patch) -> None:
         super()._install_environment(folder, patch)

@@ -519,9 +519,17 @@ def remove(state: ClusterState, operation: RemoveJob) -> None:
     state.changed.removed.append((operation.job_id, operation.user))
     if state.rules.lists_removals and operation.job_id not in state.numbers:
         removals.record(state, operation.job_id, operation.user)
-        program = state.programs.get(job.spec.program) if job is not None else None
-        if job is not None and program is not None and 0 <= program.ended < NOT_YET_USED:
-            del state.programs[job.spec.program]
+        if job is not None:
+            _leave_no_trace(state, job)
+
+
+def _leave_no_trace(state: ClusterState, job: JobState) -> None:
+    """Drop a removed job's program unless another job needs it, and keep a delayed Submit from reviving the job."""
+    program = state.programs.get(job.spec.program)
+    if program is not None and 0 <= program.ended < NOT_YET_USED:
+        del state.programs[job.spec.program]
+    if not job.spec.caller:
+        keep_id(state, job.job_id)
 
 
 def size_of_ended(job: JobState) -> int:
