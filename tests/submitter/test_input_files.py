@@ -17,6 +17,7 @@ from tasksprint import File
 from tasksprint.apps.files.copies import MANIFEST
 from tasksprint.apps.files.layout import KEPT, kept_for
 from tasksprint.apps.files.node import Files
+from tasksprint.basics.names import NO_SANDBOX
 from tasksprint.data.inputs.listing import grouped, listed
 from tasksprint.programs.child import expanded
 from tasksprint.submitter import client_list, input_files
@@ -56,7 +57,7 @@ class FakeCluster:
     query = ClusterConnection.query
 
     async def answer(self, _: object) -> bytes:
-        return json.dumps({"clients": [{"client": name} for name in self.clients]}).encode()
+        return json.dumps({"clients": [{"client": name, "labels": [name]} for name in self.clients]}).encode()
 
     async def put(self, source: Path) -> tuple[int, str]:
         self.next_task += 1
@@ -176,6 +177,18 @@ def test_a_failing_or_silent_client_does_not_block_the_others(cluster: FakeClust
         assert submitted._served == {"good"}
 
     run_scenario(cluster, scenario, leave)
+
+
+def test_a_client_that_refuses_the_user_gets_no_copies(cluster: FakeCluster) -> None:
+    cluster.join("safe", NO_SANDBOX)  # A client has its name as a label.
+    cluster.blind, cluster.failing = {"safe"}, {NO_SANDBOX}
+
+    async def scenario(submitted: SubmittedFiles) -> None:
+        cluster.join("late")
+        await cluster.has_done("keep", "late")
+
+    run_scenario(cluster, scenario)
+    assert [name for name, client in cluster.done if client == NO_SANDBOX] == ["look"]
 
 
 def test_it_is_an_error_if_no_client_can_store_the_files(cluster: FakeCluster) -> None:

@@ -23,6 +23,7 @@ from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, na
 from tasksprint.apps.files.layout import KEPT, NODE, REPLICATION
 from tasksprint.apps.files.node import COPY_BYTES
 from tasksprint.apps.files.replication import group_sizes
+from tasksprint.basics.names import NO_SANDBOX
 from tasksprint.data.inputs.plan import files
 from tasksprint.data.inputs.ranges import COPIES, decoded
 from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
@@ -85,6 +86,7 @@ class SubmittedFiles:
         self._listed: list[tuple[int, str]] = []
         self._counts: list[int] = []
         self._served: set[str] = set()  # The clients that have copies of the input files.
+        self._barred: set[str] = set()  # The clients that run no programs of this user.
         self._errors: dict[str, str] = {}  # The latest error of each client that failed.
 
     async def settle(self) -> None:
@@ -103,7 +105,9 @@ class SubmittedFiles:
             return
         self.copies = True
         self._name = await asyncio.to_thread(self._copies_name)
-        await self._send_copies(clients)
+        # A client without a sandbox refuses a guest's calls. Nothing should be uploaded for its sake.
+        self._barred = {name for name, row in clients.items() if name not in seen and NO_SANDBOX in row["labels"]}
+        await self._send_copies([name for name in clients if name not in self._barred])
         if not self._served:
             raise ClusterError(f"no client could take the job's files: {'; '.join(self._errors.values())}")
         self._tasks.append(asyncio.create_task(self._send_copies_to_new_clients()))
@@ -194,7 +198,7 @@ class SubmittedFiles:
             await asyncio.sleep(self._clients.interval_s)
             # Ignore cluster errors here, because the code that follows the job's progress reports them.
             with contextlib.suppress(ClusterError):
-                if lacking := set(await self._clients.get()) - self._served:
+                if lacking := set(await self._clients.get()) - self._served - self._barred:
                     await self._send_copies(sorted(lacking))
 
     async def _run_on_each(
