@@ -71,7 +71,7 @@ class CoreHarness:
             id, founders((1, 2, 3), addresses), 7 * id, self.now, records=records, snapshot=disk.snapshot,
             rulebook=self.rulebooks[id], takes_guests=id not in self.without_sandbox,
         )  # fmt: skip
-        for one, other in [(one, other) for one in self.cores for other in self.cores if id in (one, other)]:
+        for one, other in [(one, other) for one in self.cores for other in self.cores if (one == id) != (other == id)]:
             introduction = wire.Introduction(
                 NOBODY, "", self.rulebooks[other].newest, other not in self.without_sandbox
             )

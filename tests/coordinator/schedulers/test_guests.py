@@ -68,9 +68,10 @@ def test_the_only_coordinator_with_a_sandbox_leads_and_the_job_waits_while_it_is
     assert {id for id, _, _ in cluster.started} == {safe}
 
 
-def test_a_broken_scheduler_of_a_guest_fails_although_only_one_coordinator_may_try_it():
-    cluster = cluster_without_sandbox(1, 2)
-    cluster.sick = {3}
+@pytest.mark.parametrize("safe", [1, 2, 3])
+def test_a_broken_scheduler_of_a_guest_fails_although_only_one_coordinator_may_try_it(safe):
+    cluster = cluster_without_sandbox(*{1, 2, 3} - {safe})
+    cluster.sick = {safe}
     cluster.submit(cluster.leader(), spec=GUESTS)
     cluster.until(lambda: cluster.job(cluster.leader()).state == "failed", "the job has not failed")
     assert cluster.job(cluster.leader()).error == "its disk is full"
