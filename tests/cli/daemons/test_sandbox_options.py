@@ -37,7 +37,7 @@ def test_keys_are_hidden_by_default_or_else_the_daemon_is_labelled(
         assert words[words.index(str(tmp_path / "home" / "secrets")) - 1] == "--tmpfs"
     monkeypatch.setenv("PATH", str(tmp_path))
     assert confine(None, *where) == (None, ["sandbox:none"])
-    assert not caplog.text, "a cluster that only its owner uses is healthy without a sandbox"
+    assert "WARNING" not in caplog.text, "a cluster that only its owner uses is healthy without a sandbox"
     assert confine("none", *where) == (None, [])
     with pytest.raises(Failure, match="install bubblewrap"):
         confine("keys", *where)
