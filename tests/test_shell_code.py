@@ -82,7 +82,7 @@ def generated(monkeypatch):
     monkeypatch.setattr(batch, "import_root", lambda: AWKWARD)
     commands = [Request("true", True, workdir=each) for each in (AWKWARD, workdir.TEMPORARY)]
     installing = [each.format(name="a") for each in (installation.PROBE, installation.INSTALL)]
-    texts = {
+    return {
         "api/jobs/definition.py": [LAUNCHER[2]],
         "cli/setup/new.py": [
             new.SHELL,
@@ -99,9 +99,6 @@ def generated(monkeypatch):
         "shell_map/workdir.py": [workdir.entered(each).line for each in commands],
         "submitter/input_files.py": [input_files.GUARD],
     }
-    if (SOURCE / (module := "submitter/client_releases.py")).exists():
-        texts[module] = literals(module, "exec ")
-    return texts
 
 
 def nested(text):

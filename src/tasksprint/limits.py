@@ -15,12 +15,10 @@ KIB: Final = 1 << 10
 MIB: Final = 1 << 20
 
 # --- Versions ---
+RELEASE: Final = (0, 7)  # The first two numbers of `tasksprint.__version__`.
 # The version of the protocol between TaskSprint's own processes. Each new message type increases it.
 WIRE_VERSION: Final = 3
-# The first protocol version with the `Pace` message, which tells clients to send heartbeats less often.
-WIRE_PACE: Final = 2
-WIRE_RELAY: Final = 3  # The first protocol version in which coordinators relay connections.
-WIRE_OLDEST: Final = 1  # The oldest protocol version that is still accepted.
+WIRE_OLDEST: Final = 3  # The oldest protocol version that is still accepted.
 NODE_PROTOCOL_VERSION: Final = 1  # The version of the JSON-lines protocol between a client and a node.
 SCHEDULER_PROTOCOL_VERSION: Final = 1  # The version of the JSON-lines protocol between a coordinator and a scheduler.
 JOURNAL_VERSION: Final = 1

@@ -22,7 +22,7 @@ def replies(mail, what, files=(), then=lambda server: None, wait_s=0):
 
     async def run():
         server = letter_server.LetterServer(lambda job: mail.parents[1], lambda _, __, data: sent.append(data))
-        server.requested(1, GetLog(1, "job", letters.NO_OUTPUT, what, files))
+        server.requested(1, GetLog(1, "job", 0, what, files))
         then(server)
         await asyncio.sleep(wait_s)
 

@@ -55,7 +55,7 @@ def test_a_cluster_of_the_previous_release_is_upgraded_while_its_jobs_run(tmp_pa
             lambda: leader_status()["rules"] > 1 and leader_status()["rules"], "the previous release's rules are active"
         )
         upgrade("a")  # The cluster then has a new client under an old leader.
-        assert relay(new) == ["new", "old", "new"]
+        assert relay(old) == ["new", "old", "new"]
         upgrade("coordinator-1")
         upgrade("coordinator-2")
         if leader_status()["id"] == 3:
@@ -67,36 +67,11 @@ def test_a_cluster_of_the_previous_release_is_upgraded_while_its_jobs_run(tmp_pa
         assert leader_status()["rules"] == rules
         assert "differ" not in old.log("coordinator-3")
         upgrade("coordinator-3")
-        wait_until(lambda: leader_status()["rules"] == RULES.newest, "the new rules are active")
-        old.run("send", waiting, "true")  # Client b still runs the old release.
-        assert json.loads(old.run("submit", "--job", waiting).stdout)["releases"][1:] == ["old", "new"]
+        assert "on 127.0.0.1: upgrade or stop the clients" in new.run("submit", "relay.py", check=False).stderr
+        assert leader_status()["rules"] == rules
+        upgrade("b")
+        assert relay(new) == relay(old) == ["new", "new", "new"]
+        assert leader_status()["rules"] == RULES.newest
+        old.run("send", waiting, "true")
+        assert json.loads(old.run("submit", "--job", waiting).stdout)["releases"] == ["old", "new", "new"]
         assert all(process.poll() is None for process in running.values())
-
-
-def test_a_connection_to_or_from_release_0_1_fails_with_an_explanation(tmp_path):
-    with Installation(tmp_path, checkout("0.1", tmp_path / "release")) as old, Installation(tmp_path) as new:
-        old.start_coordinator()
-        status = new.run(
-            "status", "--coordinators", old.environment["TASKSPRINT_COORDINATORS"], "--timeout", 1, check=False
-        )
-        assert status.returncode == 1
-        assert "stop all processes of release 0.1" in status.stderr
-
-        address = f"127.0.0.1:{free_ports(1)[0]}"
-        new.start("new", "coordinator", "--id", 1, "--peers", f"1={address}", "--data-dir", "new")
-        old.launch("client", "client", "--coordinators", address)
-        wait_until(lambda: "the other side is TaskSprint 0.1" in new.log("new"), "the old client is recognised")
-
-
-@pytest.mark.slow
-def test_a_call_with_a_limit_fails_on_a_coordinator_of_release_0_2(tmp_path):
-    script = (
-        "import sys, tasksprint\n"
-        "with tasksprint.Executor(sys.argv[1]) as ex:\n"
-        "    print(ex.options(limit=('db', 4)).submit(abs, -1).exception())\n"
-    )
-    with Installation(tmp_path, checkout("0.2", tmp_path / "release")) as old, Installation(tmp_path) as new:
-        old.start_coordinator()
-        address = old.environment["TASKSPRINT_COORDINATORS"]
-        new.start("client", "client", "--coordinators", address, "--slots", 1)
-        assert "the option `limit` needs a release later than 0.2" in new.python("-c", script, address).stdout

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from tasksprint.api.jobs.outages import through_outages
+from tasksprint.limits import RELEASE
 from tasksprint.submitter.connection import ATTEMPT_MAX_S, ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import read_login, write_login
@@ -116,7 +117,7 @@ class Coordinators:
                 asyncio.get_running_loop().call_soon(deliver)
             received.append(wire.decode_to_coordinator(payload))
 
-        link = SimpleNamespace(up=True, send=send, close=lambda: None)
+        link = SimpleNamespace(up=True, release=RELEASE, send=send, close=lambda: None)
         return link
 
 

@@ -9,7 +9,7 @@ import pytest
 from tests.transport.user import User, identity
 from tests.waiting import wait_until_async
 
-from tasksprint.limits import LINK_BUFFER_BYTES, MIB, WIRE_RELAY
+from tasksprint.limits import LINK_BUFFER_BYTES, MIB
 from tasksprint.transport import LinkAbsent, Server, connect_once
 from tasksprint.transport.relay import Receiver, Splice, relay_handlers
 from tasksprint.wire.messages import encode
@@ -37,7 +37,7 @@ async def relayed():
     kinds = {"relay": relay_handlers(Opening), "back": relay_handlers(lambda: accepted.set() or Receiver())}
     middle, me = Server(identity("coordinator"), kinds), identity("command")
     await middle.listen()
-    me.routes.reached(middle.address, "submit", WIRE_RELAY)
+    me.routes.reached(middle.address, "submit")
     me.timeouts.learn(10_000)  # A busy machine must not make a direct attempt time out.
     try:
         with socket.socket() as closed:
@@ -100,7 +100,7 @@ def test_an_address_that_was_reached_directly_is_never_relayed():
             link = await connect_once(direct.address, "fetch", site.me, User().handlers)
             link.close()
             await direct.close()
-            site.me.routes.reached(site.address, "fetch", WIRE_RELAY)
+            site.me.routes.reached(site.address, "fetch")
             with pytest.raises(LinkAbsent):
                 await connect_once(site.address, "fetch", site.me, User().handlers)
             assert not site.me.routes.entry_to(direct.address, "fetch")

@@ -132,7 +132,7 @@ def add_task_counts(jobs: list[Row], clients: list[Row]) -> None:
     tasks = {(task["job"], task["task"]) for client in clients for task in client["running"]}
     running = Counter(job for job, _ in tasks)
     for job in jobs:
-        unfinished = job.get("open", job["started"] - job["done"] - job["failed"]) if job["state"] in LIVE else 0
+        unfinished = job["open"] if job["state"] in LIVE else 0
         job["tasks_running"] = min(unfinished, running[job["number"]])
         job["tasks_queued"] = unfinished - job["tasks_running"]
 

@@ -17,11 +17,6 @@ from tasksprint.basics.codec import pack
 from tasksprint.limits import TOKENS_REVOKED
 
 TOKENS_LISTED = 1_000  # The maximum number of issued tokens that the membership table records.
-# The first version of the rules in which all coordinators preserve `Members.tokens` and `Members.revoked_users`.
-TOKENS_LISTED_SINCE = 6
-OLD_COORDINATOR = (
-    "the cluster has a coordinator from an earlier release: install this release everywhere, then try again"
-)
 # The prefixes of the entries of `Members.revocations` that are not token ids. An id cannot contain a colon.
 _REVOKED_USER, _STILL_VALID = "user:", "valid:"
 
@@ -135,10 +130,7 @@ class Members(Struct, array_like=True, frozen=True, gc=False, tag="members"):
 
     @property
     def revocations(self) -> list[str]:
-        """The revoked tokens and users as one list of strings, which `is_revoked` interprets.
-
-        Legacy: release 0.2 reads the same list as a list of revoked token ids.
-        """
+        """The revoked tokens and users as one list of strings, which `is_revoked` interprets."""
         users = set(self.revoked_users)
         exceptions = [_STILL_VALID + token.id for token in self.tokens if token.user in users]
         return [*self.revoked, *[_REVOKED_USER + user for user in self.revoked_users], *exceptions]

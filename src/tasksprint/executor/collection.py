@@ -537,7 +537,5 @@ class Collection:
             stages.append(SimpleNamespace(reduce=reduce, **more))
         chains = [(side, linked(verbs, gatherings[0], 0, form, outlines)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
-        if has_total or getattr(gatherings[0], "on", None):
-            stages[0].new_in_0_6 = "aggregate without a key" if has_total else "a join with on="
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

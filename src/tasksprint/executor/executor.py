@@ -41,7 +41,6 @@ from tasksprint.executor.settings import DefaultGrace, DefaultRequirements, Defa
 from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.submitter.client_releases import OUTPUTS, SPAWN
 from tasksprint.wire.job_progress import JobProgress
 from tasksprint.worker import inner
 from tasksprint.worker.caller_code.spawn import refuse_during_import
@@ -97,7 +96,7 @@ class Executor(ProcessPoolExecutor):
             command line.
 
     Raises:
-        BrokenProcessPool: The cluster cannot be reached, refuses the job, or is too old for `state` or `outputs`.
+        BrokenProcessPool: The cluster cannot be reached, refuses the job, or has an earlier release.
         PicklingError: The initializer or its arguments cannot be pickled.
         FileNotFoundError: A path in `files` or `requirements` does not exist.
         RuntimeError: `state` is `"spawn"`, but this is a notebook or a script without a `__main__` guard.
@@ -156,7 +155,7 @@ class Executor(ProcessPoolExecutor):
             resolved = resolve_address(address, cluster, secret_file)
             if isinstance(requirements, DefaultRequirements) and resolved.has_scripts_packages:
                 preparation.requirements = Requirements(ENVIRONMENT)
-            backend = RemoteBackend(resolved, SPAWN if state == "spawn" else OUTPUTS if outputs else None)
+            backend = RemoteBackend(resolved)
             settings = ExecutorSettings(
                 name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
                 outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,

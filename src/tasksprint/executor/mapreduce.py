@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +30,6 @@ from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.native.extensions import unpacker
 from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.storage.publish import check_target
-from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import Outcome, new_job_id
 
@@ -93,8 +91,6 @@ class MapReduceJob:
             file = Path(folder) / FILE
             file.write_text(job_text({name: each for name, each in functions.items() if each is not None}, for_job))
             self._job = mapreduce_job_for_python(str(file), paths, **options).with_spec(name="mapreduce")
-        if feature := getattr(next(iter(functions.get("stages") or ()), None), "new_in_0_6", ""):
-            self._job = replace(self._job, needs=NeededRelease((0, 6), feature))
         if self._job.left_out:
             warn_user(self._job.left_out.python_warning(), InputWarning)
 
@@ -116,7 +112,7 @@ class MapReduceJob:
             raise MapReduceFailed(str(error)) from None
 
     async def _submit_and_download(self, opened: OpenBackend, folder: Path) -> Outcome:
-        job_id, job = new_job_id(), replace(self._job, needs=opened.needs or self._job.needs)
+        job_id, job = new_job_id(), self._job
         if opened.is_local and uses_store(job):  # The credentials may have changed since the cluster was started.
             job = job.with_environment([saved_variables(folder)])
         try:

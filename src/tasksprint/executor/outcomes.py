@@ -10,7 +10,6 @@ from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool, _RemoteTraceback
 from typing import Any
 
-from tasksprint.submitter.client_releases import OUTPUTS, SPAWN
 from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.pickling.exceptions import FAILS_ONE_CALL, set_cause
 
@@ -56,12 +55,8 @@ def exception(raised: tuple[bytes, str, str]) -> BaseException:
         error = CallFailed(f"the function raised an exception that cannot be rebuilt here{reason}: {what}")
     if type(error) is BrokenProcessPool and vars(error).pop(FAILS_ONE_CALL, False):
         error.__class__ = CallFailed
-    if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker":
-        error = CallFailed("the call has reached only clients of release 0.3, which cannot run it: upgrade the cluster")
-    if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker.caller_code.spawn":
-        error = CallFailed(f"{SPAWN}, but the call has reached only earlier ones: upgrade the cluster")
-    if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker.outputs":
-        error = CallFailed(f"{OUTPUTS}, but the call has reached only earlier ones: upgrade the cluster")
+    if isinstance(error, ModuleNotFoundError) and (error.name or "").startswith("tasksprint."):
+        error = CallFailed(f"the worker lacks {error.name}: install this script's release of TaskSprint on its machine")
     assert isinstance(error, BaseException)
     chain = [error]
     while (cause := chain[-1].__cause__) is not None and not any(cause is each for each in chain):

@@ -31,7 +31,6 @@ from tasksprint.submitter.uploads import Uploads
 from tasksprint.transport import Link, tunnels
 from tasksprint.view.operations import (
     GIVEN,
-    NO_LIMITS,
     WITHDRAWN,
     AnyCall,
     DefineActor,
@@ -88,9 +87,6 @@ class CallerJob:
         # A pair: the number of this process's actions that have taken effect, and the job's latest event number at that
         # time.
         self._settled = (0, 0)
-        # Whether the cluster's rules are newer than those of release 0.2, so that it supports withdrawals and limits.
-        self.has_new_rules = False
-        self._unlimitable: set[int] = set()  # The unfinished calls whose limit the cluster cannot enforce.
         # For each `withdraw` in progress, the calls withdrawn since it began.
         self._withdrawals: dict[int, set[int]] = {}
         self._leader = LeaderLink(connection, self._greeting, self._on_message, self._send_heartbeat)
@@ -171,10 +167,6 @@ class CallerJob:
         """Start a call, whose `task` must equal `next_task`. Calls made in one event loop iteration share a batch."""
         assert call.task == self.next_task, f"the next call is {self.next_task}, not {call.task}"
         self.next_task += 1
-        if call.limit and not self.has_new_rules:
-            # The cluster would ignore the limit. Send a call that it refuses instead, so that dependent calls fail too.
-            self._unlimitable.add(call.task)
-            call = StartTask(call.task, call.name, b"null", replicas=0)
         self._add(call)
 
     def kill(self, task: int) -> None:
@@ -182,24 +174,20 @@ class CallerJob:
         self._add(KillTask(task))
 
     def change_actor(self, action: DefineActor | EndActor) -> None:
-        """Create, update or stop an actor. The cluster must support actors (see `actors`)."""
+        """Create, update or stop an actor."""
         self._add(action)
 
-    async def actors(self, described: int = 0) -> list[dict[str, Any]] | None:
-        """Return the job's actors, or None if the cluster has a coordinator of a release without actors.
-
-        The actor with the number `described` is described in full. Raises ClusterError.
-        """
-        found: list[dict[str, Any]] | None = await self.query(queries.ListActors(self.job_id, described))
+    async def actors(self, described: int = 0) -> list[dict[str, Any]]:
+        """Return the job's actors. The one with the number `described` is described in full. Raises ClusterError."""
+        found: list[dict[str, Any]] = await self.query(queries.ListActors(self.job_id, described))
         return found
 
     async def withdraw(self, tasks: Sequence[int]) -> set[int]:
         """Kill each of the given calls that has certainly not started. This may wait for their clients' answers.
 
-        Return the calls that were withdrawn. Their outcomes arrive as `killed`. A cluster with coordinators of an
-        earlier release withdraws none. Raises ClusterError if the job is over.
+        Return the calls that were withdrawn. Their outcomes arrive as `killed`. Raises ClusterError if the job is over.
         """
-        if not (self.has_new_rules and tasks):
+        if not tasks:
             return set()
         withdrawn: set[int] = set()
         self._withdrawals[id(withdrawn)] = withdrawn
@@ -216,12 +204,7 @@ class CallerJob:
         return withdrawn.intersection(tasks)
 
     async def assigned(self) -> set[int]:
-        """Return the unfinished calls that are assigned to a client, whether running or queued. Raises ClusterError.
-
-        A cluster with coordinators of an earlier release reports none.
-        """
-        if not self.has_new_rules:
-            return set()
+        """Return the unfinished calls that a client has, whether running or queued. Raises ClusterError."""
         spans = await self.query(queries.AssignedTasks(self.job_id))
         return {task for first, last in spans for task in range(first, last + 1)}
 
@@ -375,7 +358,6 @@ class CallerJob:
             self._job = opened.job
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
-        self.has_new_rules = opened.withdraws
         self._batches.acknowledged(opened.number)
         self._send_again(link)
         self._opened.set()
@@ -398,7 +380,7 @@ class CallerJob:
         self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
             self._last_received = message.last_event
-            self._ends += map(self._with_limit_error, message.ends) if self._unlimitable else message.ends
+            self._ends += message.ends
             for withdrawn in self._withdrawals.values():
                 withdrawn.update(end.task for end in message.ends if end.error == WITHDRAWN)
             for end in message.ends if self._uploads.busy else ():
@@ -411,13 +393,6 @@ class CallerJob:
         self._changed.set()
         if self._flushing is None:
             self._flush()
-
-    def _with_limit_error(self, end: End) -> End:
-        """Return the outcome with the real reason if `start` made the cluster refuse the call."""
-        if end.task not in self._unlimitable:
-            return end
-        self._unlimitable.remove(end.task)
-        return msgspec.structs.replace(end, error=f"refused: {NO_LIMITS}")
 
     def _explained(self, message: wire.CallsOpened | wire.CallsOver) -> str:
         """Return the error with which the job has ended, and the likely cause if the cluster has given up on us."""

@@ -21,7 +21,6 @@ class ClientList:
         self._query = query
         self.rows: dict[str, dict[str, Any]] = {}
         self.autoscaler: dict[str, Any] = {}  # The status of the cluster's autoscaler, if it has one.
-        self.rules = 0  # The version of the rules in force, once it is known.
         self._asking = asyncio.Lock()
         self._sent = self._answered = 0  # The numbers of the latest query, and of the one that `rows` comes from.
         self._asked_s = -math.inf
@@ -40,7 +39,6 @@ class ClientList:
                 status = await self._query(queries.ClusterStatus())
                 self.rows = {row["client"]: row for row in status["clients"]}
                 self.autoscaler = status.get("autoscaler", {})
-                self.rules = status.get("coordinator", {}).get("rules", 0)
                 self._answered, self._asked_s = self._sent, now_s
         return self.rows
 

@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 from tasksprint import limits
+from tasksprint.basics import releases
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.leader_search import LeaderSearch
 from tasksprint.submitter.login import learn
@@ -168,6 +169,7 @@ class ClusterConnection:
 
     async def _try(self, message: wire.ToCoordinator, request: int) -> Reply | wire.NotLeader:
         link = await self._connected()
+        check_release(link, self.search.address, message)
         self._replies[request] = asyncio.get_running_loop().create_future()
         reply = self._replies[request]
         try:
@@ -242,6 +244,12 @@ class ClusterConnection:
             self.search.failed(error, is_cut_short=late and isinstance(error, TimeoutError))
         if reply is None or self.search.address != before:
             self._drop_link("switching to another coordinator")
+
+
+def check_release(link: Link, address: str, message: wire.ToCoordinator) -> None:
+    """Raise ClusterError if the message would start a job on a cluster of an earlier release."""
+    if link.release < limits.RELEASE and wire.starts_job(message):
+        raise ClusterError(releases.old_coordinator(address, link.release))
 
 
 @asynccontextmanager

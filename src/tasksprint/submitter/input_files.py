@@ -37,9 +37,6 @@ from tasksprint.view.jobs.stage_counts import DONE, FAILED
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire import queries
 
-# The first version of the replicated state machine (the *rules*) that supports auxiliary jobs that serve another job,
-# such as the job that copies input files.
-COMPANIONS_SINCE = 6
 PACK_POLL_S = 0.1
 NO_COPIES_YET = "this client takes no tasks of the job until the input files have been copied to it"
 # A shell script that starts a node only if its client has the copies of the input files. $0 is the interpreter and $1
@@ -117,13 +114,13 @@ class SubmittedFiles:
         return ["sh", "-c", GUARD, "@python", f"{KEPT}/{self._name}", *node]
 
     async def hand_over(self, job_id: str, *, wait: bool) -> None:
-        """Let the cluster take over copying the input files to clients that join later, if it supports that.
+        """Let the cluster take over copying the input files to clients that join later.
 
         With `wait`, return only when a task has packed the copies into a result that the cluster stores. From then on,
         any client may be drained without losing the files.
         """
         query = self._connection.query
-        if not self.copies or (await query(queries.ClusterStatus()))["coordinator"]["rules"] < COMPANIONS_SINCE:
+        if not self.copies:
             return
         companion, args = new_job_id(), json.dumps({"name": self._name}).encode()
         spec = JobSpec(self._spec.name, [*REPLICATION, "scheduler"], [*REPLICATION, "node"], args, 0, serves=job_id)

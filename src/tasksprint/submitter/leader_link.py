@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 from tasksprint import limits
 from tasksprint.basics.names import is_loopback
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.connection import ClusterConnection, check_release
+from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.leader_search import LeaderSearch
 from tasksprint.transport import Handlers, Link, LinkError, connect_once
 from tasksprint.wire import messages as wire
@@ -61,6 +62,8 @@ class LeaderLink:
                 search.connected()
             except LinkError as failure:
                 error = failure
+            except ClusterError as refusal:
+                return str(refusal)
             if self._redirect is not None:
                 search.redirected(self._redirect)
             # If the network reset the connection, this coordinator still leads, and will soon end the job.
@@ -92,7 +95,8 @@ class LeaderLink:
         handlers, self._redirect = Handlers(on_messages=self._messages, on_closed=self._closed), None
         link = self._newest = await connect_once(address, "submit", self._connection.identity, handlers)
         self._failed.clear()
-        link.send(wire.encode(self._greeting()))
+        check_release(link, address, greeting := self._greeting())
+        link.send(wire.encode(greeting))
         await self._wait_for_failure(link)
         self._newest = None
         # Keep the last working connection under its own key, so that a later failed connection to the same address does

@@ -42,7 +42,6 @@ class _Client(Struct, eq=False):
     link: Link | None = None
     outgoing: Outgoing | None = None
     connecting: asyncio.Task[None] | None = None
-    takes_data: bool = True  # Legacy: false once it has fetched data that an offer had brought, as release 0.3 does.
 
 
 class Uploads:
@@ -81,7 +80,7 @@ class Uploads:
         self._job_id, self.pieces[task] = job_id, piece
         place = self._pending[task] = len(self._pending)
         client = self._usual.get(place)
-        if client is None or client.link is None or not client.takes_data or self._is_awaited:
+        if client is None or client.link is None or self._is_awaited:
             return ""
         if piece.size > OFFERED_BYTES and not (self.names_files and client.link.near):
             return ""
@@ -185,7 +184,7 @@ class Uploads:
     def _data_to_bring(self, client: _Client, link: Link, task: int) -> bytes | None:
         """Return the data that should travel with an offer, and record it as sent. Return None if there is none."""
         piece = self.pieces[task]
-        if not client.takes_data or piece.size > OFFERED_BYTES or task not in self._pending:
+        if piece.size > OFFERED_BYTES or task not in self._pending:
             return None
         if self._sent.get(task) == (link, piece.size):
             return None
@@ -202,7 +201,6 @@ class Uploads:
         if client.outgoing is not None:
             client.outgoing.close()
         client.link = client.outgoing = None
-        client.takes_data = True
         if client.wanted and client.connecting is None:
             client.connecting = asyncio.get_running_loop().create_task(self._connect(client))
 
@@ -217,7 +215,6 @@ class Uploads:
                 client.outgoing.stop(message.request)
             elif message.task in self.pieces:
                 piece = self.pieces[message.task]
-                client.takes_data &= self._sent.get(message.task) != (client.link, piece.size)
                 client.outgoing.send(message.request, piece.digest, piece, offset=message.offset)
             else:
                 client.outgoing.gone(message.request, "lost", "the caller does not have it any more")

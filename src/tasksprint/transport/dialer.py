@@ -97,7 +97,7 @@ class _Attempt:
 
         def on_up(link: Link) -> None:
             if is_direct:
-                identity.routes.reached(address, kind, link.version)
+                identity.routes.reached(address, kind)
             handlers.on_up(link)
             if not outcome.done():
                 outcome.set_result(None)

@@ -130,7 +130,7 @@ class Link(asyncio.Protocol):
         kind: The kind of connection, from the handshake.
         sender: The peer's name, from the handshake.
         bearer: The peer's authenticated identity, which determines what it may do.
-        version: The newest protocol version that both sides support.
+        release: The release of the other side.
         near: Whether the peer runs on this machine, as the same user or as root.
         data: Any value that the link's user wants to attach.
     """
@@ -139,7 +139,7 @@ class Link(asyncio.Protocol):
         "_closing", "_decoder", "_encryption", "_ended", "_flushing", "_gathered", "_gathered_bytes", "_handlers",
         "_handlers_for", "_handshake", "_handshake_ms", "_held", "_loop", "_reading", "_reason", "_refused", "_socket",
         "_timer", "_transport", "_up", "_why_full", "access_ended", "address", "bearer", "closed_normally", "data",
-        "heard", "hung_up", "is_server_full", "kind", "near", "paused", "sender", "version",
+        "heard", "hung_up", "is_server_full", "kind", "near", "paused", "release", "sender",
     )  # fmt: skip
 
     def __init__(
@@ -383,9 +383,8 @@ class Link(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self.hung_up = not self._closing and (error is None or isinstance(error, ConnectionError))
-        hint = self._encryption.explain_hang_up() if self.hung_up and self._encryption is not None else ""
         self._end(
-            _disconnect_reason(error) + (", in the middle of a message" if self._reading.pending else hint),
+            _disconnect_reason(error) + (", in the middle of a message" if self._reading.pending else ""),
             normally=error is None,
         )
         self._socket = -1
@@ -442,7 +441,7 @@ class Link(asyncio.Protocol):
         peer = self._handshake.peer
         assert peer is not None
         self.kind, self.sender, self.bearer = peer.kind, peer.sender, self._handshake.bearer
-        self.version = self._handshake.version
+        self.release = peer.release
         self._handlers = self._handlers_for(self, peer.kind)
         self._decoder.limit = FRAME_BYTES
         self._up = True
@@ -520,11 +519,14 @@ def dialing(identity: Identity, kind: str) -> DialerHandshake:
     return DialerHandshake(identity.secret, identity.cluster, kind, identity.sender, nonce, now_s=time.time())
 
 
-def accepting(identity: Identity, kinds: Collection[str], revoked: Collection[str] = ()) -> AcceptorHandshake:
+def accepting(
+    identity: Identity, kinds: Collection[str], revoked: Collection[str] = (), *, is_upgraded: bool = False
+) -> AcceptorHandshake:
     nonce = os.urandom(NONCE_BYTES)
     return AcceptorHandshake(
-        identity.secret, identity.cluster, kinds, identity.sender, nonce, now_s=time.time(), revoked=revoked
-    )
+        identity.secret, identity.cluster, kinds, identity.sender, nonce, now_s=time.time(), revoked=revoked,
+        is_upgraded=is_upgraded,
+    )  # fmt: skip
 
 
 def _set_options(transport: asyncio.Transport) -> None:

@@ -6,8 +6,6 @@ failure there is a fault of that peer. It is not relayed, so that the loss of ma
 
 from __future__ import annotations
 
-from tasksprint.limits import WIRE_RELAY
-
 RELAYED_KINDS = ("fetch", "submit")
 ENTRY_KINDS = ("client", "submit")  # A coordinator that accepts one of these connections can relay others.
 ENTRIES_MAX = 8
@@ -35,14 +33,14 @@ class Routes:
     def is_entry(self, address: str) -> bool:
         return address in self._entries
 
-    def reached(self, address: str, kind: str, version: int) -> None:
-        """Record a direct connection to a peer with this protocol version."""
+    def reached(self, address: str, kind: str) -> None:
+        """Record a direct connection."""
         if not is_enabled():
             return
         if len(self._reached) >= REACHED_MAX:
             self._reached = set(self._entries)
         self._reached.add(address)
-        if kind in ENTRY_KINDS and version >= WIRE_RELAY:
+        if kind in ENTRY_KINDS:
             self._entries = (address, *self._others(address))[:ENTRIES_MAX]
         elif kind == "fetch":
             self.head_start_ms = HEAD_START_MS

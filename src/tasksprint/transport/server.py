@@ -24,9 +24,10 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from itertools import islice
 
+from tasksprint.basics import releases
 from tasksprint.basics.members import is_revoked
 from tasksprint.basics.names import host_of
-from tasksprint.limits import LOG_REPEATS_MS, REFUSAL_WARNINGS_PER_S
+from tasksprint.limits import LOG_REPEATS_MS, REFUSAL_WARNINGS_PER_S, RELEASE
 from tasksprint.transport import unix_sockets
 from tasksprint.transport.connection_budget import ConnectionBudget, connection_limits
 from tasksprint.transport.link import Handlers, Identity, Link, LinkError, accepting, describe_error
@@ -93,6 +94,7 @@ class Server:
         self._refusals_in_second = 0
         # The revoked tokens and users, in the form that `members.is_revoked` takes.
         self._revoked: Collection[str] = ()
+        self.is_upgraded = False  # Whether clients of earlier releases are refused.
 
     async def listen(self, host: str = LOCALHOST, port: int = 0) -> None:
         """Start listening. Port 0 selects a free port, which is then stored in `self.port`. Raises CannotListen."""
@@ -141,7 +143,7 @@ class Server:
         RelayTransport.attach(outer, self._accept(), is_adjacent=is_adjacent)
 
     def _accept(self) -> Link:
-        handshake = accepting(self._identity, self._handlers, self._revoked)
+        handshake = accepting(self._identity, self._handlers, self._revoked, is_upgraded=self.is_upgraded)
         link = Link(handshake, self._is_up, self._ended, self._why_full, self._identity.timeouts)
         if len(self._half_open) >= self._half_open_max:
             evicted = self._choose_eviction()
@@ -201,6 +203,16 @@ class Server:
         for link in self.links:
             self._close_if_revoked(link)
 
+    def upgrade(self) -> None:
+        """Close the connections of clients of earlier releases, and refuse them from now on."""
+        self.is_upgraded = True
+        for link in self.links:
+            self._close_if_outdated(link)
+
+    def _close_if_outdated(self, link: Link) -> None:
+        if self.is_upgraded and link.kind == "client" and link.release < RELEASE:
+            link.abort(releases.old_client(link.release))
+
     def _close_if_revoked(self, link: Link) -> None:
         if is_revoked(self._revoked, link.bearer.token, link.bearer.user):
             _end_access(link, f"the token {link.bearer.token} was revoked")
@@ -212,6 +224,7 @@ class Server:
             left_s = link.bearer.expires_s - time.time()
             self._expiring[link] = asyncio.get_running_loop().call_later(left_s, _end_access, link, EXPIRED)
         self._close_if_revoked(link)  # The peer's token may have been revoked during the handshake.
+        self._close_if_outdated(link)
         return self._handlers[kind]
 
     def _ended(self, link: Link, reason: str) -> None:

@@ -20,13 +20,10 @@ from pathlib import Path
 
 from tasksprint.basics.atomic_files import replacing
 from tasksprint.basics.home import home
-from tasksprint.wire.frames import HEADER_BYTES
 
 # The size of one TLS record. `read` returns one record at a time, and a larger buffer makes it three times slower.
 READ_BYTES = 1 << 14
 RECORDS = (b"\x15", b"\x16")  # The TLS record types that a peer may start with: alert and handshake.
-PLAIN_HELLO = b"\x96\xa5hello"  # Legacy: the start of release 0.1's first frame, after the length prefix.
-UPGRADE = "stop all processes of release 0.1, install this release there, and start them with the same data directories"
 
 
 class NotEncrypted(Exception):
@@ -69,8 +66,6 @@ class Encryption:
 
     def receive(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Process received bytes. Return the plaintext fragments and the bytes to send back. Raises NotEncrypted."""
-        if not self._begun and data.startswith(PLAIN_HELLO, HEADER_BYTES):
-            raise NotEncrypted(f"the other side is TaskSprint 0.1, which does not encrypt its links: {UPGRADE}")
         if not self._begun and data[:1] not in RECORDS:
             raise NotEncrypted("the connection is not encrypted: are both sides TaskSprint, of the same release?")
         self._begun = True
@@ -82,13 +77,6 @@ class Encryption:
         except ssl.SSLError as error:
             raise NotEncrypted(_describe_ssl_error(error)) from None
         return plaintext, self._outgoing.read()
-
-    def explain_hang_up(self) -> str:
-        """Return a hint about why the peer may have closed the connection, or ""."""
-        # Legacy: a peer of release 0.1 mistakes the start of a TLS handshake for an oversized frame, and disconnects.
-        if self._dials and not self._begun:
-            return f" before it answered the TLS handshake, as TaskSprint 0.1 does; if it is that release, {UPGRADE}"
-        return ""
 
     def seal(self, *parts: bytes | memoryview) -> bytes:
         """Encrypt the parts and return the bytes to send."""

@@ -262,9 +262,9 @@ class Machine:
         """Return the numbers of the job's unfinished tasks that are assigned to a client."""
         return caller_jobs.assigned(self.world, job)
 
-    def actors(self, job: JobState, number: int) -> list[dict[str, Any]] | None:
-        """Describe the job's actors to its caller, or return None if the rules in force have no actors."""
-        return actor_status.for_caller(self.world, job, number) if self.world.rules.has_actors else None
+    def actors(self, job: JobState, number: int) -> list[dict[str, Any]]:
+        """Describe the job's actors to its caller."""
+        return actor_status.for_caller(self.world, job, number)
 
     def next_timer_ms(self) -> int:
         """Return the cluster time until the next timer may be due, but at most FINISHING_MS."""
@@ -311,11 +311,6 @@ class Machine:
         if record is None or record.state != "finishing":
             return []
         return [output(self.world, record, task, key) for task, key in record.outputs[first : first + count]]
-
-    @property
-    def keeps_outputs(self) -> bool:
-        """Whether outputs of ended jobs are retained. This is false until all coordinators support it."""
-        return self.world.rules.keeps_ended_jobs
 
     def keepers(self, job: int) -> list[tuple[str, str]]:
         """Return (client id, address) of each live client that retains the outputs of an ended job."""

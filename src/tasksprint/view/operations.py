@@ -73,12 +73,6 @@ def split_given_arguments(args: bytes) -> tuple[str, str]:
     return digest, client
 
 
-# The error of a task with a limit while the rules in force cannot enforce it.
-NO_LIMITS = (
-    "the option `limit` needs a release later than 0.2 on all coordinators, and each of them must have been online "
-    "since it was installed"
-)
-
 
 class KillTask(Action, tag="kill", frozen=True, gc=False):
     task: int

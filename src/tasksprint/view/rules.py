@@ -7,8 +7,8 @@ version.
 1. A release supports its own version and those of all earlier releases. `RULES` lists, for each rule, the versions in
    which it changed and its value from then on. `legacy.view` holds the algorithms that were replaced.
 2. Coordinators exchange the newest version that they support in the first message on each connection.
-3. When every member supports a newer version, the leader logs `NewRules`. All coordinators apply the log under the old
-   version up to that entry and under the new one after it, also after a restart.
+3. When every member and every client supports a newer version, the leader logs `NewRules` (`coordinator.core.upgrade`).
+   All coordinators apply the log under the old version up to that entry and under the new one after it.
 4. A coordinator that finds an unknown version in the log or in a snapshot exits with a message that says what to do.
 
 **To change what `apply` does**, use the version of the next release; the first change after a release adds it. Give a

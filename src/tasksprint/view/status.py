@@ -429,7 +429,6 @@ def explain_attempt(
     if text := blocked_attempt_text(state, job, task, attempt, starting):
         return AttemptExplanation(attempt.number, attempt.client, text)
     client = state.clients[attempt.client]
-    # Legacy: do not reword this text, because the commands of release 0.2 match it.
     text = f"at client {client.id} as attempt {attempt.number}, running or queued behind {client.ready - 1} others"
     stalled_s = (state.time_ms - client.stalled_ms) // 1_000 if client.stalled_ms and attempt.kind == READY else 0
     if stalled_s:

@@ -1,6 +1,6 @@
 """The handshake that starts every connection, in which each side proves that it holds the secret or a credential.
 
-1. The dialer sends Hello with its version, the cluster name, the kind of connection, its name and a fresh nonce.
+1. The dialer sends Hello with its versions, the cluster name, the kind of connection, its name and a fresh nonce.
 2. The acceptor checks the Hello, and replies with its own Hello and a Proof.
 3. The dialer checks the acceptor's Hello and Proof, and sends its own Proof.
 4. The acceptor checks that Proof and replies with an empty one. The connection is then established.
@@ -30,8 +30,9 @@ from typing import NoReturn
 
 import msgspec
 
+from tasksprint.basics import releases
 from tasksprint.basics.members import is_revoked
-from tasksprint.limits import NAME_CHARS, WIRE_OLDEST, WIRE_VERSION
+from tasksprint.limits import NAME_CHARS, RELEASE, WIRE_OLDEST, WIRE_VERSION
 from tasksprint.wire import credentials
 from tasksprint.wire.credentials import FULL_ACCESS, NO_ACCESS, BadCredential, Credential, Holder
 from tasksprint.wire.messages import HandshakeMessage, Hello, Proof, Reject, decode_handshake, encode
@@ -95,7 +96,7 @@ class _Side:
 
     def _hello(self, kind: str) -> bytes:
         identity = (self._sender, self._nonce, self._holder.credential)
-        return encode(Hello(WIRE_VERSION, self._cluster, kind, *identity, WIRE_OLDEST))
+        return encode(Hello(WIRE_VERSION, self._cluster, kind, *identity, WIRE_OLDEST, RELEASE))
 
     @property
     def bearer(self) -> Credential:
@@ -133,10 +134,7 @@ class _Side:
         if self.peer is not None and self.peer.kind == JOIN:
             return "the token does not belong to this cluster"
         if not self._both_hold_secret:
-            return (
-                "the other side does not belong to this cluster, or runs an older release: check the address and "
-                "both versions"
-            )
+            return "the other side does not belong to this cluster: check the address"
         return "the secrets differ: both sides must use the same secret file of the cluster"
 
     def _read(self, payload: bytes) -> Hello | Proof:
@@ -275,9 +273,11 @@ class AcceptorHandshake(_Side):
         *,
         now_s: float = 0,
         revoked: Collection[str] = (),
+        is_upgraded: bool = False,
     ) -> None:
+        """With `is_upgraded`, the cluster has moved to this release, and clients of earlier ones are refused."""
         super().__init__(secret, cluster, sender, nonce, now_s, revoked)
-        self._kinds = kinds
+        self._kinds, self._is_upgraded = kinds, is_upgraded
 
     def receive(self, payload: bytes) -> list[bytes]:
         """Process one payload and return the payloads to send. Once `done` is true, `peer` identifies the dialer.
@@ -294,6 +294,8 @@ class AcceptorHandshake(_Side):
                     f"this address does not accept {_sanitized(message.kind[:NAME_CHARS])!r} connections, only "
                     f"{', '.join(sorted(self._kinds))}: check the address"
                 )
+            if self._is_upgraded and message.kind == "client" and message.release < RELEASE:
+                self._refuse(releases.old_client(message.release))
             self._hellos = (payload, b"")
             self._check_credential(message)
             self.peer = message

@@ -13,8 +13,6 @@ from tasksprint.limits import CHUNK_BYTES
 COLLECT, DELIVER = "letters", "answers"
 HOLD_S = 1.0  # How long a client waits for letters before it replies without any.
 DIRECT_BYTES = CHUNK_BYTES  # The most that one request or reply carries. Larger files travel in a task.
-# A client of release 0.4 takes the request for one about the nodes' output, and finds nothing at this offset.
-NO_OUTPUT = 1 << 40
 
 
 class FoundLetters(Struct, array_like=True, gc=False):

@@ -68,7 +68,7 @@ class JoinRequest(WireMessage, tag="ask_admission", frozen=True, gc=False):
 
     request: int
     nonce: bytes
-    role: Text = ""  # The requested role. Older releases leave it empty, which requests the secret.
+    role: Text = ""  # The requested role.
     # The requester's public key. It is empty if the requester joins as a coordinator.
     key: Annotated[bytes, Meta(max_length=32)] = b""
 

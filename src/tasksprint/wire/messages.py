@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
+from tasksprint.basics.releases import UNNAMED, Release
 from tasksprint.limits import CLIENT_TIMEOUT_MS, CORES_MAX, RUNNING_MAX
 from tasksprint.paxos.messages import AnyMessage
 from tasksprint.view.client_changes import AnyChange, Removal
@@ -52,6 +53,7 @@ class Hello(WireMessage, tag="hello", frozen=True, gc=False):
     nonce: bytes
     credential: bytes = b""  # The sender's signed credential, or empty if it holds the secret.
     oldest: int = 0  # The oldest protocol version that the sender supports, or 0 if it supports only `version`.
+    release: Release = UNNAMED
 
 
 class Proof(WireMessage, tag="proof", frozen=True, gc=False):
@@ -364,8 +366,7 @@ class GetBackup(WireMessage, tag="get_backup", frozen=True, gc=False):
 class Answer(WireMessage, tag="answer", frozen=True, gc=False):
     """The reply to a request. `error` is empty on success, and `data` is JSON text or the raw bytes of a log.
 
-    JSON text that is too large for a frame is compressed with zlib, and `error` is then set as well. Release 0.2 shows
-    that error, and later releases use the data.
+    JSON text that is too large for a frame is compressed with zlib, and `error` is then set as well.
     """
 
     request: int
@@ -448,6 +449,11 @@ class SendCalls(WireMessage, tag="calls", frozen=True, gc=False):
     counts: CallCounts | None = None  # This bypasses the log.
 
 
+def starts_job(message: object) -> bool:
+    """Return whether the message is a step in starting a job, or in taking one over."""
+    return isinstance(message, PutProgram | SubmitJob) or (isinstance(message, OpenCalls) and not message.reconnecting)
+
+
 class CallsOpened(WireMessage, tag="calls_opened", frozen=True, gc=False):
     """The reply to OpenCalls. `error` is set if the job does not exist or has another caller."""
 
@@ -459,8 +465,8 @@ class CallsOpened(WireMessage, tag="calls_opened", frozen=True, gc=False):
     next_task: int = 1
     running: list[tuple[int, int]] = []  # The unfinished tasks, as (first, last) ranges.
     names: list[str] = []  # The names of the first few unfinished tasks.
-    withdraws: bool = False  # Whether the cluster's state machine version lets the caller withdraw calls.
-    is_abandoned: bool | None = None  # With `error`, as in CallsOver.
+    withdraws: bool = True  # A script of release 0.6 uses actors and limits only if this is true.
+    is_abandoned: bool = False  # With `error`, as in CallsOver.
 
 
 class CallEnd(Struct, array_like=True, frozen=True, gc=False):
@@ -509,7 +515,7 @@ class CallsOver(WireMessage, tag="calls_over", frozen=True, gc=False):
     job: int
     state: str  # One of done, failed, cancelled or taken.
     error: str
-    is_abandoned: bool | None = None  # Whether the job was cancelled because its caller had not come back.
+    is_abandoned: bool = False  # Whether the job was cancelled because its caller had not come back.
 
 
 ToCoordinator = (

@@ -108,7 +108,7 @@ class Explain(JobQuery, frozen=True):
     """Asks why a task has not finished yet. If `task` is 0, the question is about the whole job.
 
     The answer has the fields of `view.status.Explanation`. For a job that has been removed from the replicated state,
-    the answer is only a sentence. Release 0.2 refuses this query.
+    the answer is only a sentence.
     """
 
     kind = "explain"
@@ -129,10 +129,7 @@ class AssignedTasks(JobQuery, frozen=True):
 
 
 class ListActors(JobQuery, frozen=True):
-    """Asks for the actors of a job. The actor with the number `actor` is described in full, for taking it over.
-
-    The answer is null if a coordinator of an earlier release keeps the cluster from having actors.
-    """
+    """Asks for a job's actors. The one with the number `actor` is described in full, for taking it over."""
 
     kind = "actors"
     actor: int = 0

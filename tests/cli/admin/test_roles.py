@@ -102,12 +102,6 @@ def test_a_token_with_the_wrong_secret_or_cluster_name_is_rejected(
         asyncio.run(admission(foreign, "client"))
 
 
-def test_an_older_release_gets_no_secret_with_a_submitters_token(lone: SingleCoordinator) -> None:
-    """An older release requests no role, and expects the secret that a coordinator gets."""
-    with pytest.raises(Exception, match="runs an older release"):
-        asyncio.run(admission(token(lone, "submitter", "old"), ""))
-
-
 @pytest.mark.skipif(sys.platform != "linux", reason="hiding an argument needs Linux's /proc")
 def test_a_token_is_hidden_from_the_process_list() -> None:
     script = "import sys; from tasksprint.cli.daemons.join_options import hide; hide(sys.argv[1])"

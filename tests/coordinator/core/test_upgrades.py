@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import pytest
-from tests.coordinator.harness import CoreHarness
+from tests.coordinator.harness import CLIENT, CoreHarness
 
 from tasksprint.basics.members import Member
 from tasksprint.coordinator.core.coordinator import Coordinator
+from tasksprint.limits import RELEASE
 from tasksprint.view.operations import AnyAction, StartTask
-from tasksprint.view.rules import Rulebook
+from tasksprint.view.rules import RULES, Rulebook
 from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
-OLD = Rulebook({"window_per_slot": {1: 2}})
-NEW = Rulebook({"window_per_slot": {1: 2, 2: 3}})
-UNVERSIONED = Rulebook({"window_per_slot": {1: 3}})  # A faulty release that changes a rule without a new version.
+CURRENT, NEXT = RULES.newest, RULES.newest + 1
+OLD = RULES
+NEW = Rulebook({**RULES.changes, "window_per_slot": {1: 2, NEXT: 3}})
+# A faulty release that changes a rule without a new version.
+UNVERSIONED = Rulebook({**RULES.changes, "window_per_slot": {1: 3}})
 
 
 def start_tasks(id: int, event: Event) -> list[AnyAction]:
@@ -25,11 +28,6 @@ def start_tasks(id: int, event: Event) -> list[AnyAction]:
 def cluster() -> CoreHarness:
     """Return a cluster of the old release, with a job of 30 tasks and a client with 4 slots."""
     cluster = CoreHarness(start_tasks)
-    cluster.rulebooks = dict.fromkeys((1, 2, 3), OLD)
-    for id in (1, 2, 3):
-        cluster.crash(id)
-    for id in (1, 2, 3):
-        cluster.boot(id)
     leader = cluster.leader()
     cluster.submit(leader)
     cluster.join(leader)
@@ -56,6 +54,7 @@ def run_and_check(cluster: CoreHarness) -> Coordinator:
         leader = cluster.leader()
         client = leader.machine.client("c1")
         assert client is not None and client.alive
+        leader.upgrade.link_opened(CLIENT, RELEASE, "c1")
         cluster.tell(leader, wire.Alive("c1", client.incarnation))
         cluster.later(250)
     cluster.agree()
@@ -64,9 +63,9 @@ def run_and_check(cluster: CoreHarness) -> Coordinator:
 
 def test_new_rules_take_effect_once_every_coordinator_supports_them(cluster: CoreHarness) -> None:
     for id in (1, 2, 3):
-        assert (run_and_check(cluster).machine.rules, window(cluster)) == (1, 8)
+        assert (run_and_check(cluster).machine.rules, window(cluster)) == (CURRENT, 8)
         install(cluster, id, NEW)
-    assert (run_and_check(cluster).machine.rules, window(cluster)) == (2, 8)
+    assert (run_and_check(cluster).machine.rules, window(cluster)) == (NEXT, 8)
     cluster.tell(cluster.leader(), wire.RegisterClient("c1", 2, "c:1", 4, [], []))
     cluster.later(300)
     assert window(cluster) == 12
@@ -79,22 +78,22 @@ def test_a_coordinator_that_is_down_delays_new_rules(cluster: CoreHarness) -> No
     cluster.crash(3)
     for id in (1, 2):
         install(cluster, id, NEW)
-    assert run_and_check(cluster).machine.rules == 1
+    assert run_and_check(cluster).machine.rules == CURRENT
     cluster.rulebooks[3] = NEW
     cluster.boot(3)
-    assert run_and_check(cluster).machine.rules == 2
+    assert run_and_check(cluster).machine.rules == NEXT
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_an_old_release_stops_under_new_rules(cluster: CoreHarness, has_snapshot: bool) -> None:
     for id in (1, 2, 3):
         install(cluster, id, NEW)
-    assert run_and_check(cluster).machine.rules == 2
+    assert run_and_check(cluster).machine.rules == NEXT
     late = next(id for id in (1, 2, 3) if id != cluster.leader().id)
     if has_snapshot:
         cluster.cores[late]._compaction.restart()
         cluster.later(100)
-        with pytest.raises(Exception, match="version 2 of its rules, .* up to version 1: install the release"):
+        with pytest.raises(Exception, match=f"version {NEXT} of its rules, .* up to version {CURRENT}: install"):
             install(cluster, late, OLD)
     else:
         install(cluster, late, OLD)
@@ -111,9 +110,9 @@ def test_an_old_release_cannot_join_under_new_rules(cluster: CoreHarness) -> Non
         install(cluster, id, NEW)
     leader = run_and_check(cluster)
     newcomer = Member(0, "d", "k4:1", disk=7)
-    (answer,) = cluster.tell(leader, wire.ChangeMembers(1, 0, newcomer, rules=1))
+    (answer,) = cluster.tell(leader, wire.ChangeMembers(1, 0, newcomer, rules=CURRENT))
     assert isinstance(answer, wire.Answer) and "install the release" in answer.error
-    (answer,) = cluster.tell(leader, wire.ChangeMembers(1, 0, newcomer, rules=2))
+    (answer,) = cluster.tell(leader, wire.ChangeMembers(1, 0, newcomer, rules=NEXT))
     assert isinstance(answer, wire.Answer) and not answer.error
 
 

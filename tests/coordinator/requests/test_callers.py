@@ -11,8 +11,7 @@ from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests.callers import HUNG_UP_MAX_MS, HUNG_UP_MS
-from tasksprint.view import RULES
-from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, Withdraw, pack, pack_actions
+from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, pack_actions
 from tasksprint.wire import messages as wire
 
 OWNED = JobSpec("calls", [], ["n"], b"{}", 5, caller="attached")
@@ -90,6 +89,7 @@ def test_an_attached_job_ends_soon_after_its_caller_disconnects() -> None:
     opened(cluster, leader, link=OTHER, reconnecting=True)  # Only the connection was lost, and the caller reconnects.
     cluster.later(2 * HUNG_UP_MS)
     assert cluster.job(leader).state == "running"
+    cluster.tell(leader, wire.SendCalls(1, 1, 0, 0, b""), OTHER)  # A heartbeat.
     leader.link_closed(OTHER)
     cluster.later(HUNG_UP_MS + 2 * limits.TICK_IDLE_MS)
     assert (cluster.job(leader).state, cluster.job(leader).error) == ("cancelled", "its caller has gone")
@@ -169,18 +169,6 @@ def test_heartbeats_keep_a_job_alive_without_entering_the_log() -> None:
     assert cluster.job(leader).state == "running"
 
 
-def test_a_caller_of_an_earlier_release_needs_no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tasksprint.coordinator.requests.callers.OLD_GRACE_MS", 1_000)
-    cluster = CoreHarness(lambda id, event: [])
-    leader = cluster.leader()
-    opened(cluster, leader)
-    cluster.later(2_000)
-    assert cluster.job(leader).state == "running"
-    leader.link_closed(COMMAND, hung_up=False)
-    cluster.later(2_000)
-    assert cluster.job(leader).state == "cancelled"
-
-
 def test_callers_get_more_time_when_the_election_timeout_is_longer() -> None:
     cluster = CoreHarness(lambda id, event: [])
     leader = cluster.leader()
@@ -228,14 +216,3 @@ def test_malformed_calls_do_not_enter_the_log() -> None:
         assert answer.error
         assert "report it" not in answer.error
     assert cluster.job(leader).next_task == 1
-
-
-def test_a_withdrawal_is_refused_while_an_earlier_release_reads_the_log() -> None:
-    cluster = CoreHarness(lambda id, event: [])
-    leader = cluster.leader()
-    leader.machine.world.rules = RULES.at(5)
-    leader.membership.rules.clear()
-    answer = opened(cluster, leader)
-    assert not answer.withdraws
-    (refusal,) = cluster.tell(leader, wire.SendCalls(answer.job, 1, 1, 0, pack([Withdraw(1)])), COMMAND)
-    assert "cannot be withdrawn" in refusal.error

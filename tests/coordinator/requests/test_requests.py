@@ -299,15 +299,12 @@ def test_an_answer_that_exceeds_a_frame_even_when_compressed_is_refused() -> Non
     assert "ask for a single job" in error and not data
 
 
-@pytest.mark.parametrize(("understands", "held_ms"), [(True, 4 * limits.POLL_HELD_MS), (False, limits.POLL_HELD_MS)])
-def test_only_a_client_that_understands_the_pace_gets_it_and_waits_longer(understands: bool, held_ms: int) -> None:
-    harness = RequestHarness()
+def test_a_client_of_a_large_cluster_gets_the_pace_and_waits_longer() -> None:
+    harness, held_ms = RequestHarness(), 4 * limits.POLL_HELD_MS
     machine, waiting = harness.machine, harness.waiting
-    if understands:
-        waiting.stretches[1] = 1
     machine.world.pacing = Pacing(4, 4)
     waiting.poll(machine, 1, Poll("c1", 0, 0), 1_000)
-    assert [type(message) for _, message in harness.take_sent()] == ([Pace, View] if understands else [View])
+    assert [type(message) for _, message in harness.take_sent()] == [Pace, View]
     waiting.expire(machine, 2_000)
     assert [type(message) for _, message in harness.take_sent()] == [View]
     waiting.expire(machine, 2_000 + held_ms - 1)

@@ -6,13 +6,12 @@ import pytest
 from tests.view.stage import ViewHarness
 
 from tasksprint.coordinator.schedulers.output_replication import TAIL_CHARS, SchedulerOutput
-from tasksprint.view import RULES
 from tasksprint.view.operations import CancelJob
 
 
-def added(leader_printed, follower_printed, rules=RULES.newest):
+def added(leader_printed, follower_printed):
     """Return the text that the follower appends to its log when the job ends."""
-    stage, leader, follower = ViewHarness(rules=rules), SchedulerOutput(), SchedulerOutput()
+    stage, leader, follower = ViewHarness(), SchedulerOutput(), SchedulerOutput()
     job = stage.submit()
     for line in leader_printed.splitlines(keepends=True):
         leader.printed(stage.machine, job, line)
@@ -37,7 +36,3 @@ def test_output_is_matched_by_line_count_and_not_by_characters():
 def test_only_the_tail_of_a_long_output_is_replicated_and_the_gap_is_noted():
     text = added(("x" * 999 + "\n") * 1_000 + "end\n", "")
     assert text.startswith("tasksprint: ") and text.endswith("x\nend\n") and TAIL_CHARS < len(text) < 3 * TAIL_CHARS
-
-
-def test_nothing_is_logged_that_an_earlier_release_could_not_read():
-    assert added("line\n", "", rules=5) == ""

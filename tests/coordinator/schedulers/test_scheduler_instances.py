@@ -9,12 +9,10 @@ from tasksprint import limits
 from tasksprint.coordinator.core import effects
 from tasksprint.limits import SLOT_BYTES
 from tasksprint.view.operations import (
-    NO_LIMITS,
     Begin,
     Decide,
     FailJob,
     Finish,
-    NewRules,
     Release,
     Restart,
     SetTimer,
@@ -285,16 +283,6 @@ def test_crashes_on_different_events_do_not_add_up() -> None:
         harness.lead()
         assert harness.instance.state == "good"
     assert harness.job.state == "running"
-
-
-@pytest.mark.parametrize("rules", [5, 6])
-def test_a_limit_fails_the_job_if_the_rules_would_ignore_it(rules: int) -> None:
-    harness = SchedulerHarness()
-    harness.apply(NewRules(rules))
-    harness.lead()
-    harness.say((1, [StartTask(1, "t", b"{}", limit=("db", 4))]))
-    harness.apply(*harness.propose(idle=True))
-    assert (harness.job.error, harness.job.started) == ((NO_LIMITS, 0) if rules == 5 else ("", 1))
 
 
 def test_a_protocol_violation_fails_the_job_immediately() -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tasksprint.api.admin.members import UNREACHABLE, find_member, list_members
 from tasksprint.api.status import Row, printable_query
-from tasksprint.basics.members import OLD_COORDINATOR, TOKENS_LISTED_SINCE, IssuedToken
+from tasksprint.basics.members import IssuedToken
 from tasksprint.limits import TOKEN_LIFE_S
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
@@ -63,16 +63,11 @@ async def _issue(
         )
     expires_s = int(time.time()) + valid_s if valid_s else 0
     claims = tokens.Claims(secrets.token_hex(4), role, expires_s, replaces, user=user, lasts_s=lasts_s)
-    if await _lists_tokens(connection):
-        record = IssuedToken(claims.id, role, claims.bearer, int(time.time()), expires_s, lasts_s)
-        await change(connection, lambda request: wire.ChangeMembers(request, 0, issued=record))
+    record = IssuedToken(claims.id, role, claims.bearer, int(time.time()), expires_s, lasts_s)
+    await change(connection, lambda request: wire.ChangeMembers(request, 0, issued=record))
     # The leader records a coordinator's new address before the token, so the addresses are current only now.
     addresses = [row["address"] for row in await list_members(connection) if row["id"] != replaces]
     return tokens.write(tokens.make_token(identity.secret, identity.cluster, claims, addresses))
-
-
-async def _lists_tokens(connection: ClusterConnection) -> bool:
-    return bool((await connection.query(queries.ClusterStatus()))["coordinator"]["rules"] >= TOKENS_LISTED_SINCE)
 
 
 async def list_tokens(connection: ClusterConnection) -> list[Row]:
@@ -82,8 +77,6 @@ async def list_tokens(connection: ClusterConnection) -> list[Row]:
     no longer be used to join, but machines and users that have already joined with it keep their access. A token that
     was signed without contacting the cluster is not recorded, so it is not listed.
     """
-    if not await _lists_tokens(connection):
-        raise ClusterError(OLD_COORDINATOR)
     answer = await printable_query(connection, queries.ListTokens())
     revoked, now_s = set(answer["revoked"]), time.time()
     return [
@@ -111,8 +104,7 @@ async def revoke_token(connection: ClusterConnection, token_or_id: str) -> tuple
             raise tokens.BadToken(f"this token is for cluster {token.cluster!r}, not {cluster!r}: nothing was revoked")
         token_id, role = token.claims.id, token.claims.role
     else:
-        listed = await list_tokens(connection) if await _lists_tokens(connection) else []
-        token_id, role = _find_token(listed, token_or_id)
+        token_id, role = _find_token(await list_tokens(connection), token_or_id)
     await change(connection, lambda request: wire.ChangeMembers(request, 0, revoke=token_id))
     return token_id, role
 

@@ -27,7 +27,6 @@ from tasksprint.data.inputs.own_output import LeftOutOutput
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import PackedFile, content_hash, pack_files, pack_program
 from tasksprint.submitter import arguments as stored_arguments
-from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.view.operations import JobSpec
 
 # A shell script that is put in front of a command whose files are sent with the job. The command names those files by
@@ -59,7 +58,6 @@ class JobDefinition:
     # The key of the only job argument that names input files. If this is empty, any argument may name input files.
     inputs_key: str = ""
     left_out: LeftOutOutput | None = None  # Whoever submits the job must warn of this first.
-    needs: NeededRelease | None = None  # The clients of earlier releases cannot run the job.
 
     def with_spec(self, **changes: Any) -> JobDefinition:
         """Return a copy of this job in which the given fields of `spec` are replaced."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,6 @@ from tasksprint.apps.mapreduce.python_advice import in_python
 from tasksprint.data.inputs.own_output import LeftOutOutput
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import pack_program
-from tasksprint.submitter.client_releases import TABLES
 from tasksprint.view.operations import JobSpec
 
 
@@ -82,8 +80,7 @@ def mapreduce_job(
     spec = JobSpec(app.name if mapper else Path(source).stem, app.scheduler, app.node, b"", 0)
     refusal, first_left_out = next(iter(refusals), ""), next(iter(left_out), None)
     defined = JobDefinition(spec, program, app, refusal, inputs_key="inputs", left_out=first_left_out)
-    has_tables = any(read.get("schema") for read in arguments["io"]["read"])
-    defined = replace(defined, needs=TABLES if has_tables else None).with_arguments(arguments)
+    defined = defined.with_arguments(arguments)
     return defined if output is None else with_target(defined, os.fspath(output))
 
 

@@ -27,22 +27,19 @@ async def submitted(
 ) -> AsyncIterator[str]:
     """Submit a job and yield its id. The job continues after the `async with` block has ended.
 
-    Clients that join later also need the job's input files, and the cluster copies the files to them. If the
-    coordinators' release is too old to do that, this process copies the files instead, but only until the block ends.
+    Clients that join later also need the job's input files, and the cluster copies the files to them.
 
     Parameters:
         job_id: The id for the job, if the caller needs to know it in advance.
-        send_files: False if all clients are known to have this machine's files and release, as in a local cluster.
+        send_files: False if all clients are known to have this machine's files, as in a local cluster.
         detach: Before yielding, wait until the cluster has taken over the copying of the input files. After that,
             this process may exit, and any client may be drained.
         note: Called with a message for the user when files are being copied.
 
     Raises:
-        ClusterError: The cluster refuses the job, or all its clients are too old for it.
+        ClusterError: The cluster refuses the job.
     """
     job_id = job_id or new_job_id()
-    if job.needs and send_files and await job.needs.check(connection):
-        job = job.with_spec(node=job.needs.guarded(job.spec.node))
     listing = file_arguments.list_files(_input_arguments(job)) if send_files else []
     if not listing:
         await submit(connection, job_id, job.spec, job.program)

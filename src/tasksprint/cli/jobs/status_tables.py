@@ -14,7 +14,7 @@ from tasksprint.wire.job_progress import queued
 
 DISK_FULL = 0.9  # A disk that is fuller than this fraction gets a warning.
 ENDED_SHOWN = 10  # The maximum number of ended jobs, and of dead clients, that `status` lists.
-COLUMNS = ("client", "host", "address", "python", "slots", "gpus", "labels", "runs", "waiting", "holds")
+COLUMNS = ("client", "host", "address", "release", "python", "slots", "gpus", "labels", "runs", "waiting", "holds")
 JOB_COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "running", "queued", "failed", "error")
 ACTOR_COLUMNS = ("actor", "class", "job", "state", "client", "moves", "recovery")
 DEAD_COLUMNS = ("client", "address", "slots", "last heartbeat")
@@ -64,6 +64,7 @@ def table(clients: list[dict[str, Any]], jobs: list[dict[str, Any]]) -> list[dic
         {
             **row,
             "host": row["host"] if row["load"] else "?",
+            "release": row.get("release") or "?",  # A leader of release 0.6 does not know it.
             "python": row["python"] or "?",
             "gpus": row["gpus"] or "",
             "runs": describe_running(row["running"], names),

@@ -10,8 +10,8 @@ The shell's duties:
   processes wait for come first, and the local work that follows from them comes later.
 - Call `written(write, now_ms)` when the Write or Rotate with that number, and all earlier ones, are durable. Messages
   that depend on a write are held back until then (outbox.py).
-- Identify each connection by a number (`link`), and call `link_closed` when it closes. Call `link_opened` for a
-  client's connection.
+- Identify each connection by a number (`link`), and call `link_closed` when it closes. Call
+  `upgrade.link_opened` when it opens.
 
 The path of an operation: `_offer` adds it to the proposal queue. `take` proposes the queued operations as one log
 entry, immediately if nothing is in flight, and otherwise when the previous entry is chosen or GATHER_MS have passed. A
@@ -45,6 +45,7 @@ from tasksprint.coordinator.core.outbox import Outbox
 from tasksprint.coordinator.core.proposal_queue import ProposalQueue
 from tasksprint.coordinator.core.read_index import PendingReads
 from tasksprint.coordinator.core.ticks import Ticks
+from tasksprint.coordinator.core.upgrade import Upgrade
 from tasksprint.coordinator.requests.callers import Callers
 from tasksprint.coordinator.requests.client_requests import Sessions
 from tasksprint.coordinator.requests.guests import check_new_job
@@ -130,7 +131,10 @@ class Coordinator:
         self.schedulers.handover.takes_guests[id] = takes_guests
         self.now_ms = now_ms
         self.waiting = HeldRequests(self._send, Callers(self, self._send, self._offer), self.schedulers.effects)
-        self.progress = Progress(self.waiting.callers.counts, self.schedulers.handover.barred)
+        self.upgrade = Upgrade(self.replica)
+        self.progress = Progress(
+            self.waiting.callers.counts, self.schedulers.handover.barred, self.upgrade.client_releases
+        )
         # True if this coordinator is the leader and serves requests. A new leader starts serving once its first
         # operation in the log (Begin) has been applied.
         self.leading = False
@@ -177,7 +181,7 @@ class Coordinator:
             elif isinstance(message, wire.StateDigest):
                 self.divergence.on_digest(source, message.index, message.digest)
             elif isinstance(message, wire.Introduction):
-                self.membership.rules[source] = message.rules
+                self.upgrade.rules[source] = message.rules
                 self.schedulers.handover.takes_guests[source] = message.takes_guests
             else:
                 self.replica.step(source, message, now_ms)
@@ -210,17 +214,13 @@ class Coordinator:
             wake = min(wake, self._apply_at + limits.FOLLOW_WAIT_MS)
         return min(wake, self.now_ms) if self._compaction.in_progress else wake
 
-    def link_opened(self, link: int, version: int) -> None:
-        """Record the protocol version of a client's new connection."""
-        if version >= limits.WIRE_PACE:
-            self.waiting.stretches[link] = 1
-
     def link_closed(self, link: int, *, hung_up: bool = True, was_reset: bool = False) -> None:
         """Drop the requests of a closed connection.
 
         `hung_up` is True if the other side closed it, and `was_reset` if that was a reset instead of an orderly close.
         """
         self.waiting.drop_link(link, hung_up=hung_up, was_reset=was_reset)
+        self.upgrade.link_closed(link, self.machine)
 
     def slow_disk(self, now_ms: int) -> None:
         """Resign the leadership, because the disk is too slow or almost full."""
@@ -279,6 +279,10 @@ class Coordinator:
             # one. A command-line tool retries on the same connection, so each of its requests gets a reply.
             reply = self.waiting.refuse if isinstance(message, wire.ClientMessage) else self._send
             reply(link, self.membership.not_leader())
+        elif self.upgrade.must_wait(link, self.machine) and wire.starts_job(message):
+            refusal = self.upgrade.refusal(self.machine, self.now_ms)
+            waiting = wire.NotLeader(0, "", "is finding out the releases of the other daemons")
+            self._send(link, wire.Answer(getattr(message, "request", 0), refusal, b"") if refusal else waiting)
         else:
             try:
                 check(message)
@@ -320,7 +324,7 @@ class Coordinator:
 
     def _report_scaling(self, link: int, message: wire.ReportScaling) -> None:
         self.progress.autoscaler = message.status
-        if message.replaceable and self.machine.world.rules.knows_time_limits:
+        if message.replaceable:
             self._offer(Replaceable(message.replaceable))
         self._send(link, wire.Answer(message.request, "", b""))
 
@@ -375,7 +379,7 @@ class Coordinator:
             self._offer(tick, self._on_tick_applied)
 
     def _offer_newer_rules(self) -> None:
-        for operation in self.membership.newer_rules(self.machine):
+        for operation in self.upgrade.newer_rules(self.machine, self.now_ms):
             self._offer(operation)
 
     def _on_tick_applied(self) -> None:
@@ -391,9 +395,9 @@ class Coordinator:
             if self._begun_ballot != ballot:
                 if self.leading:
                     self._stop_leading()
-                # Upgrade the rules in the same entry, so that even the first request is served under the newest rules.
+                # Upgrade the rules in the same entry, so that no request is served under earlier ones.
                 begin = Begin(ballot, self._client_timeout_ms, self.ticks.utc_s)
-                index = self.replica.propose(pack_entry([begin, *self.membership.newer_rules(self.machine)]))
+                index = self.replica.propose(pack_entry([begin, *self.upgrade.first_rules(self.machine, self.now_ms)]))
                 if index is not None:
                     self._begin_index, self._begun_ballot = index, ballot
         elif self.leading or self._begun_ballot != (0, 0):

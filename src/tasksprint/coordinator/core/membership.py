@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from tasksprint.basics import codec
-from tasksprint.basics.members import NOBODY, OLD_COORDINATOR, TOKENS_LISTED_SINCE, Member, Members
+from tasksprint.basics.members import NOBODY, Member, Members
 from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.coordinator.core.divergence import Divergence
 from tasksprint.coordinator.core.effects import Effect, Leave, MeetMembers, Send, StartOver
@@ -19,9 +19,7 @@ from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInsta
 from tasksprint.limits import ELECTION_MS, MEMBERS_WAIT_MS
 from tasksprint.paxos import Replica
 from tasksprint.paxos.membership import removal_step
-from tasksprint.view import Machine
-from tasksprint.view.operations import NewRules
-from tasksprint.view.rules import FIRST, UnknownRules
+from tasksprint.view.rules import UnknownRules
 from tasksprint.wire.messages import Answer, ChangeMembers, NotLeader
 
 
@@ -45,7 +43,6 @@ class KnownMembers:
         self.members = self._decided = NOBODY
         self._replica = replica
         self._schedulers, self._divergence = schedulers, divergence
-        self.rules: dict[int, int] = {}  # The newest rules version that each other coordinator has announced.
         self.disk_warning = ""  # A warning about low disk space, or "" (see shell/disk_space.py).
         self._has_left = False
         self._pending: list[PendingChange] = []
@@ -73,13 +70,6 @@ class KnownMembers:
         self._schedulers.handover.silent_ms = 2 * max(members.election_ms, ELECTION_MS)
         return [MeetMembers(members, decided)]
 
-    def newer_rules(self, machine: Machine) -> list[NewRules]:
-        """Return an operation that upgrades the rules, if all members support a newer version (see view/rules.py)."""
-        known = {**self.rules, self._replica.id: machine.rulebook.newest}
-        common = min(known.get(member.id, FIRST) for member in self._replica.membership.last.table)
-        newest = max((version for version in machine.rulebook.versions if version <= common), default=FIRST)
-        return [NewRules(newest)] if newest > machine.rules else []
-
     def not_leader(self) -> NotLeader:
         """Return the reply that redirects a request to the leader, if one is known."""
         replica = self._replica
@@ -93,11 +83,8 @@ class KnownMembers:
         """Queue a request to change the membership table. Call this on the leader. `rules` is the version in force.
 
         Raises:
-            Refused: If a joining coordinator does not support that version, or if the request needs the list of tokens
-                and some member's release is too old to store that list.
+            Refused: If a joining coordinator does not support that version.
         """
-        if (message.issued is not None or message.revoke_user) and rules < TOKENS_LISTED_SINCE:
-            raise Refused(OLD_COORDINATOR)
         if message.member is not None and message.member.id == 0 and message.rules < rules:
             raise Refused(str(UnknownRules(rules, message.rules)))
         wait_ms = MEMBERS_WAIT_MS * max(self.members.election_ms, ELECTION_MS) // ELECTION_MS

@@ -29,7 +29,6 @@ from typing import Protocol
 from msgspec import Struct
 
 from tasksprint import limits
-from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.paxos import Replica
 from tasksprint.view.jobs import withdrawals
 from tasksprint.view.machine import Machine
@@ -39,11 +38,6 @@ from tasksprint.view.operations import (
     AnyOperation,
     CallerGone,
     Calls,
-    DefineActor,
-    EndActor,
-    StartTask,
-    Withdraw,
-    unpack_calls,
 )
 from tasksprint.view.results import result_cache
 from tasksprint.view.state.records import Event, JobState
@@ -57,8 +51,7 @@ HUNG_UP_MS = 2_000
 # The maximum time from a caller's disconnect to the end of its job. A caller that was already silent before the
 # disconnect gets more than HUNG_UP_MS, because a network that has just recovered may have reset the connection.
 HUNG_UP_MAX_MS = 10_000
-# Legacy: how long a caller from an earlier release has to reconnect before its job ends. Such a caller sends no
-# heartbeats, so the time starts when its connection is lost.
+# Legacy: the grace time of a job that was stored without one.
 OLD_GRACE_MS = 30_000
 ENDS = 1_000  # The maximum number of task outcomes (results or failures) in one message to a caller.
 NAMES = 1_000  # The maximum number of names of unfinished tasks that are sent to a caller when it takes over a job.
@@ -152,7 +145,7 @@ class Callers:
         self._renew_deadline(job)
         names = [] if message.reconnecting else [job.tasks[number].spec.name for number in islice(job.open, NAMES)]
         state = (job.job_id, job.number, job.caller.last_batch, job.next_task, spans(job.open), names)
-        self._send(link, wire.CallsOpened(message.request, "", *state, self._core.machine.world.rules.has_actors))
+        self._send(link, wire.CallsOpened(message.request, "", *state))
         self.job_changed(job)
         self.feed(job.number)
 
@@ -181,8 +174,6 @@ class Callers:
             self.feed(message.job)
         if not message.number and job is not None and message.last_event <= job.decided:
             return  # A heartbeat that acknowledges no new events needs no log entry.
-        if message.number and not self._core.machine.world.rules.has_actors:
-            refuse_new_actions(message.actions)
         caller.offered = message.number or caller.offered
         operation = Calls(message.job, message.session, message.number, message.last_event, message.actions)
         large = len(message.actions) >= LARGE_BYTES
@@ -274,12 +265,10 @@ class Callers:
             if job is not None and job.spec.caller == "detached":  # Its calls continue, but nobody counts them.
                 self.counts.pop(number, None)
             if job is not None and hung_up and not caller.outlasts_close:
-                silent_ms = self._core.machine.time_ms - caller.last_received_ms if job.spec.grace_ms else 0
+                silent_ms = self._core.machine.time_ms - caller.last_received_ms
                 least_ms = HUNG_UP_MS * self._core.replica.timing.election_ms // limits.ELECTION_MS
                 wait_ms = HUNG_UP_MAX_MS if was_reset else min(silent_ms, HUNG_UP_MAX_MS)
                 self._end_after(job, max(least_ms, wait_ms))
-            elif job is not None and not job.spec.grace_ms:
-                self._end_after(job, OLD_GRACE_MS)
 
     def lead(self) -> None:
         """Restart each caller's timeout after an election, so that the caller has time to find this new leader."""
@@ -288,10 +277,7 @@ class Callers:
 
     def _renew_deadline(self, job: JobState) -> None:
         self._callers[job.number].last_received_ms = self._core.machine.time_ms
-        if job.spec.grace_ms:
-            self._end_after(job, job.spec.grace_ms)
-        else:
-            self._deadlines.pop(job.number, None)
+        self._end_after(job, job.spec.grace_ms or OLD_GRACE_MS)
 
     def _end_after(self, job: JobState, delay_ms: int) -> None:
         if job.spec.caller == "attached":
@@ -304,15 +290,6 @@ class Callers:
         self._deadlines.clear()
         self.counts.clear()
         return links
-
-
-def refuse_new_actions(actions: bytes) -> None:
-    """Legacy: raise Refused if a coordinator of release 0.2 could not apply one of the packed actions."""
-    for action in unpack_calls(actions):
-        if isinstance(action, Withdraw):
-            raise Refused("calls cannot be withdrawn while the cluster has a coordinator from an earlier release")
-        if isinstance(action, DefineActor | EndActor) or (isinstance(action, StartTask) and action.actor):
-            raise Refused("there can be no actors while the cluster has a coordinator from an earlier release")
 
 
 def first_unheard(job: JobState, heard: int) -> int:

@@ -7,7 +7,7 @@ leader learns it. An autoscaler resends its status in each round.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any
 
 import msgspec
@@ -24,9 +24,14 @@ ROWS_SHOWN = 100
 class Progress:
     """The latest progress of each attempt, and the jobs for which each client is still starting a node."""
 
-    def __init__(self, call_counts: Mapping[int, CallCounts] | None = None, barred: Container[int] = ()) -> None:
+    def __init__(
+        self,
+        call_counts: Mapping[int, CallCounts] | None = None,
+        barred: Container[int] = (),
+        client_releases: Callable[[], Mapping[str, str]] = dict,
+    ) -> None:
         """`barred` has the jobs whose schedulers this coordinator must not run, because it has no sandbox."""
-        self._barred = barred
+        self._barred, self.client_releases = barred, client_releases
         self._call_counts = {} if call_counts is None else call_counts
         # Maps (job, task, attempt) to (client, progress in thousandths). The least recently updated entry is first.
         self._reported: dict[tuple[int, int, int], tuple[str, int]] = {}

@@ -13,12 +13,12 @@ from msgspec import Struct
 
 from tasksprint import limits
 from tasksprint.basics.job_variables import hidden_in_status
-from tasksprint.basics.members import NOBODY, OLD_COORDINATOR
+from tasksprint.basics.members import NOBODY
 from tasksprint.coordinator.core.effects import AskEnded, Defect, Effect, ListEnded, Send
 from tasksprint.coordinator.requests.callers import Callers, spans
 from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.validation import Refused, why_refused
+from tasksprint.coordinator.requests.validation import why_refused
 from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Removal, Suppliers
 from tasksprint.view.jobs import removals
 from tasksprint.view.jobs.job_messages import published_since
@@ -184,19 +184,16 @@ class HeldRequests(Struct):
     warnings: list[str] = []  # Lines for the coordinator's own log.
     heard_ms: dict[str, int] = {}  # The send time of each client's last logged heartbeat.
     # For each connection, the factor last announced on it (in a `Pace` message) by which a large cluster lengthens
-    # heartbeat intervals and timeouts. Clients that do not understand `Pace` have no entry.
+    # heartbeat intervals and timeouts.
     stretches: dict[int, int] = {}
     # For each connection, the clients that have polled or registered on it. This avoids a search of all clients when a
     # connection closes.
     clients_on: dict[int, dict[str, None]] = {}
 
     def announce_pace(self, machine: Machine, link: int) -> bool:
-        """Send the factor for heartbeat intervals (`Pace`) if it has changed, and return whether it was sent.
-
-        Legacy: clients of older releases do not understand the message, and never get it.
-        """
+        """Send the factor for heartbeat intervals (`Pace`) if it has changed, and return whether it was sent."""
         stretch = machine.world.pacing.announced
-        if self.stretches.get(link, stretch) == stretch:
+        if self.stretches.get(link, 1) == stretch:
             return False
         self.stretches[link] = stretch
         self.send(link, wire.Pace(stretch))
@@ -420,15 +417,9 @@ Logged = CancelJob | Collected | Message | Drain | RemoveJob | KeepRule
 
 
 def operation_of(message: wire.JobRequest | wire.OtherRequest, machine: Machine) -> Logged:
-    """Return the operation to log for a request about a job, a client, or the retention of outputs.
-
-    Raises:
-        Refused: If the rules in force do not support the request.
-    """
-    if isinstance(message, wire.RemoveRequest | wire.KeepRuleRequest):
-        if not machine.keeps_outputs:
-            raise Refused(OLD_COORDINATOR)
-    elif not isinstance(message, wire.DrainClient) and message.user and machine.job_number(message.job_id) is None:
+    """Return the operation to log for a request about a job, a client, or the retention of outputs."""
+    needs_owner = wire.CancelRequest | wire.CollectedRequest | wire.MessageJob
+    if isinstance(message, needs_owner) and message.user and machine.job_number(message.job_id) is None:
         # The job is unknown, so its owner cannot be checked. Its submission may be in flight, and it may belong to
         # another user.
         return NOTHING
@@ -529,7 +520,10 @@ def _status_answer(
     match query:
         case queries.ClusterStatus():
             actors = explain_actors(machine.status_actors(user), progress)
-            answer = {"coordinator": coordinator, **machine.status_cluster(), "actors": actors}
+            status, releases = machine.status_cluster(), progress.client_releases()
+            for row in status["clients"]:
+                row["release"] = releases.get(row["client"])
+            answer = {"coordinator": coordinator, **status, "actors": actors}
             if progress.autoscaler is not None:
                 answer["autoscaler"] = msgspec.to_builtins(progress.autoscaler)
         case queries.ListMembers():
@@ -564,8 +558,7 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
         case queries.AssignedTasks():
             return spans(machine.assigned(job))
         case queries.ListActors():
-            rows = machine.actors(job, query.actor)
-            return rows and explain_actors(rows, progress)
+            return explain_actors(machine.actors(job, query.actor), progress)
         case queries.WhyJob():
             return why_job(machine, job, progress)
         case queries.WhyTask():

@@ -48,7 +48,7 @@ class SchedulerOutput:
     def relay(self, machine: Machine) -> list[Printed]:
         """Return the operations with which the leader replicates the output of the jobs in `ending`."""
         found = []
-        for job in self.ending if machine.world.rules.logs_scheduler_output else ():
+        for job in self.ending:
             output, state = self._jobs.get(job), machine.job(job)
             if output is not None and state is not None and not output.is_relayed:
                 output.is_relayed = True

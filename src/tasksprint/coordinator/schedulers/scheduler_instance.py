@@ -80,7 +80,6 @@ class SchedulerInstance(Struct):
     # this instance, so that this is proposed only once.
     given_up: bool = False
     fed_bytes: int = 0  # The total size in bytes of the events sent to the scheduler since it last saved its state.
-    uses_limits: bool = False  # Whether the scheduler has started a task with the option `limit`.
     warned: bool = False
     error: str = ""
 

@@ -54,7 +54,6 @@ from tasksprint.coordinator.schedulers.scheduler_instance import AnswerChunk, De
 from tasksprint.view.jobs.decisions import chain_digest, is_idle
 from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
-    NO_LIMITS,
     AnyAction,
     AnyOperation,
     Ballot,
@@ -62,7 +61,6 @@ from tasksprint.view.operations import (
     FailJob,
     Restart,
     Save,
-    StartTask,
     pack_answered,
 )
 from tasksprint.view.state.cluster_state import Changed
@@ -267,7 +265,6 @@ class SchedulerInstances:
                 instance.partial_seq = event
             for action in actions:
                 packed = pack_answered(action)
-                instance.uses_limits |= isinstance(action, StartTask) and action.limit is not None
                 instance.partial.append(packed)
                 instance.partial_bytes += len(packed)
                 instance.partial_work += work_of(action)
@@ -503,10 +500,6 @@ class SchedulerInstances:
         if idle and instance.state == "good":
             self._limit_unsaved(instance, state, ballot)
         if instance.state != "good" or job in self.in_flight or self.machine.is_linking(job):
-            return
-        if instance.uses_limits and not self.machine.world.rules.has_limits:
-            self.in_flight.add(job)
-            self.operations.append(FailJob(ballot, job, NO_LIMITS))
             return
         decide = self._next_decide(instance, state, ballot, idle)
         if decide is not None:

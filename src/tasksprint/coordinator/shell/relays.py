@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from tasksprint.limits import CONNECT_MS, WIRE_RELAY
+from tasksprint.limits import CONNECT_MS
 from tasksprint.transport import Identity, Link, LinkError, Server
 from tasksprint.transport.dialer import request_relay
 from tasksprint.transport.relay import Receiver, Splice, relay_handlers
@@ -89,8 +89,6 @@ class Relays(Receiver):
             _refuse(link, "no connected client has this address")
         elif len(set(map(_id_of, found))) > 1:
             _refuse(link, "several clients have this address: give each its own with --advertise")
-        elif found[0].version < WIRE_RELAY:
-            _refuse(link, "the client runs an older release, which needs a direct connection")
         else:
             ticket = os.urandom(TICKET_BYTES)
             self._waiting[ticket] = link

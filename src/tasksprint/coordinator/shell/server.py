@@ -252,6 +252,8 @@ class CoordinatorServer:
         self.core.ticks.utc_s = int(self._calendar())
         self._append_writes()
         replica = self.core.replica
+        if not self.server.is_upgraded and self.core.machine.rules >= RULES.newest:
+            self.server.upgrade()
         if replica.is_leader:
             self._watch_disk()
         counter, _ = replica.promised
@@ -419,9 +421,9 @@ class CoordinatorServer:
         self._next_link += 1
         link.data = self._next_link
         self._links[self._next_link] = link
-        if link.kind == "client":
-            self.core.link_opened(link.data, link.version)
-        else:
+        client = link.sender.removeprefix("client ") if link.kind == "client" else ""
+        self.core.upgrade.link_opened(link.data, link.release, client)
+        if not client:
             self._record_addresses()  # The command may list the members.
         if self._coordinators_message:
             link.send(self._coordinators_message)

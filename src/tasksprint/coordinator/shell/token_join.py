@@ -78,12 +78,7 @@ class TokenJoin:
 
 def _role_error(claims: tokens.Claims, message: wire.JoinRequest) -> str:
     """Return why the token does not allow the requested role, or an empty string if it does."""
-    role = message.role or COORDINATOR
+    role = message.role
     if role not in tokens.MAY_BECOME.get(claims.role, ()):
-        if not message.role:
-            return (
-                f"it is for a {claims.role}, but the joining machine runs an older release, which needs a "
-                "coordinator's token: install the same release everywhere"
-            )
         return f"it is for a {claims.role}, not a {message.role[:NAME_CHARS]}"
     return "" if role == COORDINATOR or len(message.key) == KEY_BYTES else "the request has no public key"

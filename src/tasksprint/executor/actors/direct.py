@@ -31,7 +31,6 @@ from tasksprint.submitter.caller_job import End
 from tasksprint.transfer.fetch import FetchRequest
 from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import direct as wire
-from tasksprint.wire.letters import NO_OUTPUT
 from tasksprint.wire.messages import GetLog
 from tasksprint.wire.results import Piece
 from tasksprint.worker.actors import steps
@@ -80,7 +79,7 @@ class DirectCalls:
         request = wire.encode(
             wire.Request(actor.number, call.number, self._serial, actor.calls.next_task - 1, arguments)
         )
-        make = partial(GetLog, job_id=actor.calls.job_id, offset=NO_OUTPUT, what=wire.CALL, files=(("", request),))
+        make = partial(GetLog, job_id=actor.calls.job_id, offset=0, what=wire.CALL, files=(("", request),))
         give_up = partial(self._give_up, call)
         on_piece = partial(thread.perform, self._receive, call, self._host)
         actor.residents.links.fetcher.fetch(

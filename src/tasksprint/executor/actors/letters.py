@@ -25,7 +25,7 @@ from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall, log
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.remote import Letter
 from tasksprint.executor.actors.resident import SentStep, Services
-from tasksprint.executor.actors.retries import OLD_CLIENT, Retries
+from tasksprint.executor.actors.retries import Retries
 from tasksprint.executor.actors.suspended import BLOCKED_S
 from tasksprint.executor.futures import Call
 from tasksprint.executor.outcomes import ActorFailed, CallFailed
@@ -80,8 +80,6 @@ class Letters:
 
     def receive(self, letter: Letter, reply: Reply) -> Exception | None:
         """Handle a letter. Return the exception that its sender must raise, if it is refused."""
-        if self._retries.is_unsupported(letter):
-            return CallFailed(OLD_CLIENT)
         if (letter := self._retries.in_round(letter)).kind == remote.RAISED:
             return None
         place, content = (letter.sender, letter.position), (letter.actor, letter.method, letter.digest)

@@ -153,7 +153,7 @@ class PostOffice:
         clock, size = asyncio.get_running_loop().time, sum(len(name) + len(it or b"") for name, it in files.items())
         if not route.address or clock() < route.direct_from_s or size > wire.DIRECT_BYTES:
             return None
-        make = partial(GetLog, job_id=self._job.calls.job_id, offset=wire.NO_OUTPUT, what=what, files=(*files.items(),))
+        make = partial(GetLog, job_id=self._job.calls.job_id, offset=0, what=what, files=(*files.items(),))
         try:
             async with asyncio.timeout(PATIENCE_S + (wire.HOLD_S if what == wire.COLLECT else 0)):
                 piece = await self._fetcher.get(route.address, make)

@@ -31,16 +31,12 @@ from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.stored_data import StoredData
 from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.submitter.errors import ClusterError
 from tasksprint.view import vocabulary
 from tasksprint.view.operations import StartTask
 
-# A new cluster switches to the current rules as soon as all its coordinators are up. An actor waits this long for that.
-RULES_S, RULES_POLL_S = 5.0, 0.1
 LAST_SAVE_S = 30.0  # Shutdown waits for the named actors to be saved for `grace_s`, and at least this long.
 RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
 Relayed = tuple[int, Callable[[Any], None]]  # The number of a call that another has made, and what gets it at its end.
-OLD_CLUSTER = "actors and streams need a cluster whose coordinators all have TaskSprint 0.3 or later"
 _ASKED_FOR = (outcomes.CallKilled, CancelledError)
 
 
@@ -57,7 +53,6 @@ class Residents:
         self._watcher = Watcher(self)
         self.post_office, self.links = PostOffice(self), DirectLinks(job)
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
-        self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         # The errors of the failed actors, by `id`, until a call raises one.
         self.failures: MutableMapping[int, BaseException] = WeakValueDictionary()
         self.warned: set[tuple[object, ...]] = set()
@@ -134,28 +129,6 @@ class Residents:
         return self.thread.in_loop(look_up())
 
     # --- The session's thread: steps ---
-
-    def can_have_actors(self) -> bool:
-        """Return whether the cluster is known to support actors. If it is not, find out and then call the actors."""
-        if not self._has_actor_rules and self.job.calls.has_new_rules:
-            self._has_actor_rules = True
-        elif self._has_actor_rules is False:
-            self._has_actor_rules = None
-            self.thread.in_background(self._await_rules())
-        return bool(self._has_actor_rules)
-
-    async def _await_rules(self) -> None:
-        rows = None
-        with contextlib.suppress(ClusterError):
-            for _ in range(round(RULES_S / RULES_POLL_S)):
-                if (rows := await self.job.calls.actors()) is not None:
-                    break
-                await asyncio.sleep(RULES_POLL_S)
-        self._has_actor_rules = rows is not None
-        for resident in self.live:
-            if rows is None:
-                resident.fail(OLD_CLUSTER)
-            resident.send_soon()
 
     def request_report(self) -> None:
         """Ask the cluster soon about the actors whose `awaits_report` is true."""
@@ -245,12 +218,11 @@ class Residents:
 
     def find_earlier(self) -> None:
         """Look for the actors that earlier Executors of this name have left."""
-        if self.job.calls.has_new_rules:
-            self._earlier = asyncio.create_task(self._list_earlier())
-            self._earlier.add_done_callback(lambda task: task.cancelled() or task.exception())
+        self._earlier = asyncio.create_task(self._list_earlier())
+        self._earlier.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def _list_earlier(self) -> dict[str, int]:
-        rows = [row for row in await self.job.calls.actors() or () if row["actor"] < self.job.first_task]
+        rows = [row for row in await self.job.calls.actors() if row["actor"] < self.job.first_task]
         self._watcher.orphans = {row["actor"] for row in rows if not row["name"]}
         if self._watcher.orphans:
             self._watcher.wake()
@@ -267,7 +239,7 @@ class Residents:
             else:
                 self.drop(pool)
         for chain in chains:
-            if at_once and self.job.settings.name and self.can_have_actors():
+            if at_once and self.job.settings.name:
                 chain.send(ahead=math.inf)  # The calls of a named Executor continue without it.
                 chain.save_now()
             if chain.pool is None and not chain.is_persistent:

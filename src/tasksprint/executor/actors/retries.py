@@ -18,7 +18,6 @@ REPLAYED = (
     "a call that is retried after an exception does not call %s again, but gets the answer of its earlier try. Submit "
     f"it with options({OPTION}=True) to repeat such calls, as a semaphore needs, or with False to accept this"
 )
-OLD_CLIENT = f"options({OPTION}=True) needs TaskSprint 0.6 or later on the machine that runs the call"
 
 
 class Retries:
@@ -30,9 +29,6 @@ class Retries:
         self._round_of_run: dict[int, int] = {}
         self._raised: set[int] = set()  # The runs that have raised.
         self._options: dict[int, bool | None] = {}  # By task.
-
-    def is_unsupported(self, letter: Letter) -> bool:
-        return not letter.run and bool(self._option(letter.task))
 
     def in_round(self, letter: Letter) -> Letter:
         """Take note of a letter, and return it with the sender that it has in its round."""

@@ -65,7 +65,7 @@ class Watcher:
             self._busy_s = now_s
         if not due and not self.orphans:
             return
-        rows = {row["actor"]: row for row in await self._job.calls.actors() or ()}
+        rows = {row["actor"]: row for row in await self._job.calls.actors()}
         if any(row["state"] in (ActorState.BUSY, ActorState.RECOVERING) for row in rows.values()):
             self._busy_s = now_s
         for each in due:

@@ -26,7 +26,6 @@ from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
-from tasksprint.submitter.client_releases import NeededRelease
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import has_real_threads, new_background_loop
 from tasksprint.worker.pickling import given
@@ -45,7 +44,6 @@ class OpenBackend(Struct, frozen=True):
     # A function that waits until a local cluster that is still starting accepts connections.
     listening: Callable[[], Awaitable[None]] | None = None
     dashboard_command: str = ""
-    needs: NeededRelease | None = None  # What all jobs of the Executor need of a client.
     # A function that is called if the job and its workers have ended, and a later Executor could find no trace of them.
     mark_clean: Callable[[], None] = lambda: None
 
@@ -155,7 +153,6 @@ class RemoteBackend(Struct, frozen=True):
     """A long-running cluster that the Executor connects to."""
 
     address: ClusterAddress
-    needs: NeededRelease | None = None
     nodes = None
     is_temporary = False
 
@@ -170,11 +167,9 @@ class RemoteBackend(Struct, frozen=True):
     async def open(self) -> AsyncIterator[OpenBackend]:
         async with self.address.connect() as connection:
             connection.may_link_results = False
-            if self.needs:  # An old client among new ones passes its calls on.
-                await self.needs.check(connection)
             folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
             try:
                 command = dashboard_command(self.address.name, self.address.coordinators, self.address.secret_file)
-                yield OpenBackend(connection, folder, is_local=False, dashboard_command=command, needs=self.needs)
+                yield OpenBackend(connection, folder, is_local=False, dashboard_command=command)
             finally:
                 shutil.rmtree(folder, ignore_errors=True)

@@ -24,7 +24,6 @@ from tasksprint.wire.results import FilePart, Piece
 
 KEPT_BYTES = 4 * MIB  # Smaller data is sent before the cluster could say whether it has it, which saves a round trip.
 CUT_BYTES = 16 * MIB  # Smaller data without marks is kept in one part, which needs no joining.
-PARTS_SINCE = 9  # The version of the rules from which on clients are expected to join parts.
 ANSWER_S = 2.0  # Later calls wait while an upload is prepared, so that waits no longer than this for the cluster.
 
 
@@ -57,14 +56,14 @@ class LargeUploads:
         return task
 
     async def _keeps_parts(self) -> bool:
-        """Return whether the cluster can join parts, and is not all on this machine, where a file is only linked."""
+        """Return whether the cluster is not all on this machine, where a file is only linked."""
         clients = self._job.clients
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_S):
                 addresses = [row["address"] for row in (await clients.get()).values()]
                 if len(set(map(host_of, addresses))) == 1 and await self._is_on_this_machine(addresses[0]):
                     return False
-        return clients.rules >= PARTS_SINCE
+        return True
 
     async def _is_on_this_machine(self, address: str) -> bool:
         if address not in self._is_near:

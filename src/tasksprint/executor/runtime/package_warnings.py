@@ -17,9 +17,7 @@ from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.runtime.restart_warnings import GATHER_S, ID_CHARS, UNFIT
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import End
-from tasksprint.submitter.client_releases import SPAWN
 from tasksprint.view.vocabulary import Restart
-from tasksprint.worker.caller_code import spawn
 from tasksprint.worker.packages import differences, distributions
 from tasksprint.worker.packages.differences import Difference
 from tasksprint.worker.pickling import notices
@@ -125,7 +123,7 @@ class LeftOutWarnings:
         for group in by_error.values():
             names = _listed({f"{it.client[:ID_CHARS]} on {host_of(it.address)}" for it in group})
             who = f"the clients {names} are" if len(group) > 1 else f"the client {names} is"
-            reason = str(SPAWN) if repr(spawn.__name__) in group[0].detail else " ".join(group[0].detail.split())
+            reason = " ".join(group[0].detail.split())
             _logger.warning("%s", plain(f"{who} left out, and others run the calls: {reason}"))
 
     def close(self) -> None:

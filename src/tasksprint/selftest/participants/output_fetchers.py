@@ -97,8 +97,7 @@ class OutputRetention:
 
     def remove_all(self, cluster: SimulatedCluster, until: Until) -> None:
         """Remove all ended jobs, and check that nothing of them remains in the state or on a client's disk."""
-        # Outputs are not retained while a coordinator runs an older release.
-        if not self.happens or not cluster.shadow.keeps_outputs:
+        if not self.happens:
             return
         whole = lambda: all(row.is_whole for row in cluster.shadow.world.kept.values())  # noqa: E731
         until(whole, FETCHED_US, "the outputs to be retained are never fully copied")
