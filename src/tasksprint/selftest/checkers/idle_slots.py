@@ -16,6 +16,7 @@ from tasksprint.limits import MOVE_BYTES
 from tasksprint.sim.observers.checker import Checker
 from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.runtime.world import MS_US
+from tasksprint.view.clients.liveness import silent_ms
 from tasksprint.view.machine import Machine
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.placement.idle_slots import can_take
@@ -50,8 +51,8 @@ class IdleSlotChecker(Checker):
         if cause or not state.rules.feeds_idle_slots:
             return
         cores = {it.id: it.agent.core for it in self._clients() if it.is_up and not it.paused}
-        if not all(name in cores and cores[name].session.search.link_up for name in state.live_clients):
-            return  # A client has failed, and the cluster has not noticed yet.
+        if not all(name in cores and _is_in_touch(state, name, cores[name]) for name in state.live_clients):
+            return  # A client or its connection has failed, and the cluster has not noticed yet.
         served = set(self._running.values())
         free = {name: self._free(state, name, cores[name], served) for name in state.live_clients}
         for job, task in _runnable(machine, waiting):
@@ -85,6 +86,11 @@ class IdleSlotChecker(Checker):
         if min(slots, memory, gpus) >= 0:
             served.update(starting)
         return slots, memory, gpus
+
+
+def _is_in_touch(state: ClusterState, name: str, core: ClientCore) -> bool:
+    client = state.clients[name]
+    return core.session.known >= client.number and 2 * silent_ms(state, client) < client.timeout_ms
 
 
 def _runnable(machine: Machine, excused: Set[str]) -> Iterator[tuple[JobState, Task]]:
