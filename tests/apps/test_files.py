@@ -10,10 +10,13 @@ import pytest
 
 from tasksprint import File, TaskFailed
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
-from tasksprint.apps.files.node import KEPT, UNUSED_S, Files
+from tasksprint.apps.files.layout import kept_for
+from tasksprint.apps.files.node import Files
 from tasksprint.data.inputs.listing import grouped, listed
 from tasksprint.data.inputs.plan import files
 from tasksprint.data.inputs.ranges import decoded
+
+KEPT = kept_for("")
 
 
 @pytest.fixture
@@ -39,16 +42,13 @@ def test_look_reports_which_files_are_visible_and_unchanged(listing: Any, tmp_pa
 
 def test_copies_are_stored_under_their_original_paths_and_verified(listing: Any, tmp_path: Path) -> None:
     (tmp_path / "piece").write_text("onetwo!")
-    old = Path(KEPT) / "old"
-    old.mkdir(parents=True)
-    os.utime(old, (1, UNUSED_S))
     copies = name_of(manifest_of(decoded(path) for path, _, _ in files(listing)))
     keep = {"name": copies, "listing": listing, "counts": [2]}
     assert Files().has(copies) == {"answer": False}
     assert Files().keep(File(tmp_path / "piece"), **keep) == {"answer": True}
     place = os.fsencode(f"{KEPT}/{copies}{tmp_path}/") + b"\xff/"
     assert [Path(os.fsdecode(place + name)).read_text() for name in (b"a", b"b")] == ["one", "two!"]
-    assert os.listdir(KEPT) == [copies], "old unused copies and temporary directories are removed"
+    assert os.listdir(KEPT) == [copies], "temporary directories are removed"
     Path(KEPT, copies, MANIFEST).unlink()  # Copies made by release 0.2 have no manifest.
     assert Files().has(copies) == {"answer": False}
     assert Files().keep(File(tmp_path / "piece"), **keep) == Files().has(copies) == {"answer": True}

@@ -23,6 +23,7 @@ from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
 from tasksprint.programs.site_variables import ScriptVariables
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -54,7 +55,8 @@ class ClusterOnDask:
         """Start the cluster, yield a connection to it, and stop it. Raises ClusterError."""
         async with AsyncExitStack() as stack:
             dask = await stack.enter_async_context(await self._connect())
-            host = OwnedHost(self._name, "script", home := Path(tempfile.mkdtemp(prefix="tasksprint-")))
+            home = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
+            host = OwnedHost(self._name, "script", home)
             stack.push_async_callback(host.stop)
             listen = own_host(urlsplit(dask.scheduler.address).hostname or "")
             try:

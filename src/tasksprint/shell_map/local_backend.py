@@ -19,6 +19,7 @@ from tasksprint.apps.commands.request import Request
 from tasksprint.programs.cores import available_cores
 from tasksprint.programs.node_process import Run
 from tasksprint.programs.processes import SystemProcesses
+from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.replay.errors import ReplayError
 from tasksprint.replay.local_node import LocalNode, LocalTaskFailed
 from tasksprint.shell_map.errors import MapError
@@ -42,7 +43,9 @@ class LocalMapBackend:
         self._runs = 0
 
     async def __aenter__(self) -> LocalMapBackend:
-        self._folder = tempfile.TemporaryDirectory(prefix="tasksprint-", ignore_cleanup_errors=True)
+        self._folder = tempfile.TemporaryDirectory(
+            prefix="tasksprint-", dir=temporary_parent(), ignore_cleanup_errors=True
+        )
         self._processes.remove_folder(Path(self._folder.name))
         return self
 
