@@ -234,9 +234,12 @@ class PaxosSimulation:
         targets = self.disk_faults.heal(everybody=self.member_changes.happen)
         chosen = len(self.truth.chosen)
         healed = [host for host in self.hosts.values() if host in targets]
+        # If only a majority has been healed, nothing is committed until its last member has caught up.
+        behind = 0 if len(healed) == len(self.hosts) else chosen - min(host.applied_index for host in healed)
         self._until(
             lambda: any(host.applied_index > chosen for host in healed),
             "no new entry was committed after the faults ended",
+            behind * ENTRY_US,
         )
         self._mean_us = 1 << 50  # Stop proposing, so that all replicas can reach the same log.
         behind = len(self.truth.chosen) - min(host.applied_index for host in healed)
