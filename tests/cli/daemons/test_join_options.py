@@ -14,6 +14,7 @@ import click
 import pytest
 
 from tasksprint.basics.members import Member, Members
+from tasksprint.cli.daemons import daemons
 from tasksprint.cli.daemons.coordinator import coordinator, invitation, managed_config
 from tasksprint.cli.daemons.join_options import choose_addresses
 from tasksprint.coordinator.shell.token_join import TokenJoin
@@ -21,7 +22,7 @@ from tasksprint.local.cluster import free_ports
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.join import admission
 from tasksprint.wire import messages as wire
-from tasksprint.wire.token import Claims, make_token, read
+from tasksprint.wire.token import Claims, make_token, read, write
 
 SECRET, CLUSTER = b"s" * 32, "lab"
 MEMBERS = Members(1, 3, (Member(1, "a", "10.0.0.9:7101"), Member(2, "b", "10.0.0.2:7101")), revoked=("lost",))
@@ -68,6 +69,17 @@ def admission_error(claims: Claims, role: str) -> str:
 def test_an_invalid_token_is_rejected_with_the_reason(id: str, life_s: int, role: str, reason: str) -> None:
     response = admission_error(Claims(id, "client", int(time.time()) + life_s), role)
     assert response.startswith(f"this token was rejected: {reason}") if reason else not response
+
+
+def test_a_client_restarts_with_the_command_of_its_expired_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "member.json").write_text('{"cluster": "lab", "secret": "own", "coordinators": ["10.0.0.9:7101"]}')
+    monkeypatch.setattr(daemons, "admitted", lambda token, path: daemons.Joined(token.cluster, "new", []))
+
+    def secret(cluster: str, life_s: int) -> bytes:
+        token = make_token(SECRET, cluster, Claims("id", "client", int(time.time()) + life_s), ["10.0.0.1:7101"])
+        return daemons.find_cluster(tmp_path, write(token), None, "", Path())[1]
+
+    assert [secret(CLUSTER, -60), secret(CLUSTER, 60), secret("other", -60)] == [b"own", b"new", b"new"]
 
 
 def test_a_restarted_coordinator_keeps_the_address_that_its_tokens_name(

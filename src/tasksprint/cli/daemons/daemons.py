@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
 import os
 import shutil
 import signal
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Literal, Protocol
@@ -221,8 +223,11 @@ def find_cluster(
     They come from the first source that is available: the token, the options, the data directory or the user's login.
     """
     path = folder / "member.json"
-    if join is not None:
-        joined = admitted(read_token(join, "client"), path)
+    token = None if join is None else read_token(join, "client")
+    if token is not None and (known := _joined_before_expiry(token, path)) is not None:
+        joined = known
+    elif token is not None:
+        joined = admitted(token, path)
         write_private(path, msgspec.json.encode(joined))
     elif coordinators is not None:
         return cluster, load_secret(secret_file), parse_addresses(coordinators, "--coordinators")
@@ -239,6 +244,14 @@ def find_cluster(
             )
         return login.cluster, load_secret(Path(login.secret_file)), login.coordinators
     return joined.cluster, joined.secret.encode(), joined.coordinators
+
+
+def _joined_before_expiry(token: Any, path: Path) -> Joined | None:
+    """Return the membership that an expired token cannot renew, so that a client can restart with the same command."""
+    with contextlib.suppress(OSError, msgspec.DecodeError):
+        if 0 < token.claims.expires_s <= time.time() and (joined := read_joined(path)).cluster == token.cluster:
+            return joined
+    return None
 
 
 def read_joined(path: Path) -> Joined:
