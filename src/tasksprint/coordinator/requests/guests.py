@@ -9,6 +9,8 @@ from tasksprint.view.machine import Machine
 from tasksprint.view.operations import JobSpec
 from tasksprint.view.vocabulary import lacks_sandbox
 
+FOR_OWNER = "If the cluster is yours, log in with a token from `tasksprint token --role coordinator` instead"
+
 
 def check_new_job(machine: Machine, handover: Handover, spec: JobSpec) -> None:
     """Raise Refused if no coordinator may run the job's scheduler, or if there are clients and none may run its nodes.
@@ -24,4 +26,4 @@ def check_new_job(machine: Machine, handover: Handover, spec: JobSpec) -> None:
         lacking.append("clients")
     if lacking:
         daemons = f"the {' and '.join(lacking)} of this cluster"
-        raise Refused(f"{spec.owner} cannot run a job here: {lacks_sandbox(daemons)}")
+        raise Refused(f"{spec.owner} cannot run a job here: {lacks_sandbox(daemons)}. {FOR_OWNER}")
