@@ -71,7 +71,7 @@ def test_an_invalid_token_is_rejected_with_the_reason(id: str, life_s: int, role
     assert response.startswith(f"this token was rejected: {reason}") if reason else not response
 
 
-def test_a_client_restarts_with_the_command_of_its_expired_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_restarts_with_its_expired_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "member.json").write_text('{"cluster": "lab", "secret": "own", "coordinators": ["10.0.0.9:7101"]}')
     monkeypatch.setattr(daemons, "admitted", lambda token, path: daemons.Joined(token.cluster, "new", []))
 
