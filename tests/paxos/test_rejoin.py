@@ -563,3 +563,29 @@ def test_two_lost_disks_of_five_are_refilled_although_a_removal_has_just_been_pr
     cluster.run(5 * REJOIN_TIMEOUT_MS)
     cluster.choose(b"more")
     assert all(cluster.committed[voter][-1] == b"more" for voter in lost)
+
+
+@pytest.mark.parametrize("is_fenced", [False, True])
+def test_what_a_removal_decides_with_the_acceptance_of_a_lost_disk_survives_the_leader(is_fenced: bool) -> None:
+    """Three of six voters have an entry, which only the removal after it decides. One of them has lost its disk."""
+    cluster = Cluster(6)
+    first, lost, late, removed, *rest = cluster.begin()
+    leader = cluster.up[first]
+    cluster.held = {(first, voter) for voter in (late, removed, *rest)}
+    assert leader.propose(b"a")
+    assert not leader.change(leader.membership.last.without(removed))
+    cluster.run(1)
+    cluster.held |= {(lost, first), (first, lost)}
+    cluster.replace_disk(lost)
+    while is_fenced and cluster.up[lost].role == "rejoining":
+        cluster.run(1)
+    assert b"a" not in cluster.committed[first]
+    cluster.held.remove((first, late))
+    cluster.run(1)
+    assert (b"a" in cluster.committed[first]) != is_fenced
+    cluster.stop(first)
+    cluster.run(5 * REJOIN_TIMEOUT_MS)
+    cluster.choose(b"more")
+    for voter in (lost, late, *rest):
+        assert cluster.committed[voter][-1] == b"more"
+        assert is_fenced or b"a" in cluster.committed[voter]

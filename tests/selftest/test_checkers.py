@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tasksprint import limits
+from tasksprint.basics.members import founders, make_entry
 from tasksprint.paxos.messages import Accepted, Appended, Decided, HeartbeatReply, Promise, Promised, Snapshotted
 from tasksprint.selftest.checkers.acceptance import AcceptanceChecker
 from tasksprint.selftest.checkers.acknowledged import AcknowledgementChecker
@@ -69,6 +70,22 @@ def test_an_entry_is_chosen_when_a_majority_has_it_in_one_ballot() -> None:
     assert truth.chosen == [b"c"]
     with fails("chosen"):
         store(truth, 1, Appended((3, 1), 1, [b"a"]))
+
+
+@pytest.mark.parametrize(("others", "count"), [((1,), 0), ((1, 2), 2)])
+def test_a_lost_disk_counts_up_to_the_membership_change_that_decides_an_entry(
+    others: tuple[int, ...], count: int
+) -> None:
+    """Three disks are no majority of the six voters, but they are one of the five that remain."""
+    voters = (1, 2, 3, 4, 5, 6)
+    truth, log = GroundTruth(voters), [b"a", make_entry(founders(voters).without(6)), b"b"]
+    store(truth, 3, Appended(BALLOT, 1, []), Appended(BALLOT, 1, log))
+    truth.replace(3, [])
+    for voter in others:
+        store(truth, voter, Appended(BALLOT, 1, log))
+    assert truth.chosen == []
+    truth.confirm(1)
+    assert truth.chosen == log[:count]
 
 
 def test_truncating_a_chosen_entry_from_the_majority_is_a_violation() -> None:

@@ -165,12 +165,18 @@ class GroundTruth:
 
         The leader may rightly have counted such an acceptance before it learned that the disk was lost.
         """
-        if index > len(self.chosen) and self._replaced:
+        if index <= len(self.chosen) or not self._replaced:
+            return
+        # An entry that lacks a majority of its own voters is chosen with a later membership change that has one.
+        changes = {begin for journal in self.journals.values() for begin, _ in journal.tables if begin > index}
+        for end in (index, *sorted(changes)):
             for voter, journal in list(self.journals.items()):
                 # The log that a leader adopted at its election can only be chosen as a whole, so count acceptances at
                 # least up to its end.
                 first = self._first_logs.get(journal.accepted, 0)
-                self._choose(voter, journal.accepted, confirmed=max(index, first))
+                self._choose(voter, journal.accepted, confirmed=max(end, first))
+            if index <= len(self.chosen):
+                return
 
     def _reached(self, voter: int, ballot: Ballot, confirmed: int) -> int:
         length = self.journals[voter].reached.get(ballot, 0)
