@@ -9,7 +9,7 @@ from tasksprint.sim.observers.checker import Checker
 from tasksprint.view.actors.replay import STALE
 from tasksprint.view.actors.saved_states import ABSENT, LOST
 from tasksprint.view.machine import Machine
-from tasksprint.view.operations import AnyOperation, Done, Reports
+from tasksprint.view.operations import AnyOperation, Done, Lost, Reports
 from tasksprint.view.state.records import Actor, JobState
 
 # A step reports a missing actor about once for each fault. Without a replay, it does so in a busy loop.
@@ -29,8 +29,11 @@ class SavedActorChecker(Checker):
         self._stale = Counter[tuple[int, int]]()
 
     def after_entry(self, machine: Machine, operations: Sequence[AnyOperation]) -> None:
-        for report in (it for each in operations if isinstance(each, Reports) for it in each.reports):
-            if isinstance(report, Done) and STALE in report.values:
+        reports = ((each.client, it) for each in operations if isinstance(each, Reports) for it in each.reports)
+        for client, report in reports:
+            if isinstance(report, Lost):
+                self._forget_holder(machine, client, report)
+            elif isinstance(report, Done) and STALE in report.values:
                 self._stale[report.job, report.task] += 1
                 if self._stale[report.job, report.task] > STALE_REPORTS_MAX:
                     self.fail(f"task {report.task} keeps reporting that its actor is missing, but no replay starts")
@@ -41,6 +44,12 @@ class SavedActorChecker(Checker):
                     self._failed.add((job.job_id, actor.number))
                     self._check_loss(job, actor)
                     self._check_patience(machine, job, actor)
+
+    def _forget_holder(self, machine: Machine, client: str, report: Lost) -> None:
+        """A client that has reported its copy as lost cannot come back with it."""
+        job = machine.job(report.job)
+        if job is not None and (held := self._held.get((job.job_id, report.task))):
+            self._held[job.job_id, report.task] = tuple(name for name in held if name != client)
 
     def _check_copies(self, machine: Machine, job: JobState, actor: Actor) -> None:
         for task, save in actor.saves.items():
