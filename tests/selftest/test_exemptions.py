@@ -32,6 +32,10 @@ TESTS = {
         "view/results/test_checkpoints.py",
         "test_a_task_does_not_wait_forever_for_its_checkpoint",
     ),
+    Exemption.NO_LEADER: (
+        "view/placement/test_idle_slots.py",
+        "test_a_new_leader_feeds_idle_slots_with_its_first_tick",
+    ),
     Exemption.LOST_RESULT: (
         "client/test_effect_errors.py",
         "test_a_result_that_cannot_be_stored_is_reported_as_lost_after_it_is_reported_as_done",

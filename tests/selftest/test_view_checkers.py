@@ -12,6 +12,7 @@ from tasksprint.selftest.checkers.attempts import AttemptChecker
 from tasksprint.selftest.checkers.cluster_time import ClusterTimeChecker
 from tasksprint.selftest.checkers.deaths import ClientTimeoutChecker
 from tasksprint.selftest.checkers.decisions import DecisionChecker
+from tasksprint.selftest.checkers.idle_slots import IdleSlotChecker
 from tasksprint.selftest.checkers.kills import KillChecker
 from tasksprint.selftest.checkers.progress import ProgressChecker
 from tasksprint.selftest.checkers.sessions import SessionChecker
@@ -29,6 +30,7 @@ from tasksprint.view.operations import (
     Done,
     JobSpec,
     KillTask,
+    NewRules,
     Offer,
     Register,
     Reports,
@@ -38,6 +40,7 @@ from tasksprint.view.operations import (
     pack_actions,
     pack_entry,
 )
+from tasksprint.view.rules import RULES
 from tasksprint.view.state.records import DONE, KILLED, Event
 from tasksprint.wire.messages import View
 
@@ -231,6 +234,27 @@ def test_a_job_must_not_stall_without_a_reason() -> None:
     check_at(17, waiting={"another job"})
     with fails("progress"):
         check_at(18, waiting={"another job"})
+
+
+def test_a_slot_must_not_stay_idle_while_there_is_a_leader() -> None:
+    slots, session = SimpleNamespace(slots=2, memory=0, gpus=0), SimpleNamespace(known=1 << 30)
+    agent = SimpleNamespace(core=SimpleNamespace(slots=slots, session=session, jobs={}))
+    client: Any = SimpleNamespace(id="c", agent=agent, is_up=True, paused=False)
+    leader = SimpleNamespace(exists=True)
+    checker = IdleSlotChecker(lambda: [client], lambda: leader.exists)
+    checked = CheckedMachine(checker).with_job(start(1))
+    checked.apply(NewRules(RULES.newest))
+
+    def check_at(second: float, *, has_leader: bool = True) -> None:
+        leader.exists = has_leader
+        checker.periodic_check(checked.machine, round(second * SECOND_US), "", frozenset())
+
+    check_at(0)
+    check_at(1, has_leader=False)
+    check_at(2)
+    check_at(2.5)
+    with fails("idle"):
+        check_at(3)
 
 
 def test_an_inconsistent_state_is_detected() -> None:

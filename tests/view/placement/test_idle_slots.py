@@ -44,6 +44,14 @@ def test_one_tick_spreads_tasks_that_became_ready_on_one_client():
     assert all(one.tries == 0 for one in stage.job().tasks.values())
 
 
+def test_a_new_leader_feeds_idle_slots_with_its_first_tick():
+    stage = piled_up(12)
+    stage.begin()
+    assert loads(stage) == [12, 0, 0]
+    tick(stage)
+    assert loads(stage) == [4, 4, 4]
+
+
 def test_a_large_cluster_is_filled_at_once_too():
     stage = piled_up(250, others=3 * CLIENTS_PER_TICK, slots=4)
     tick(stage)

@@ -2,7 +2,8 @@
 
 The task may wait in a central queue, on another client, or at a node of the same client. The checker takes what runs
 from the nodes, and what is about to run from the clients, so it does not rely on the coordinators' estimates. It
-applies once the faults have ended, and to tasks whose inputs are too small to be worth waiting for.
+applies once the faults have ended, and to tasks whose inputs are too small to be worth waiting for. Only a leader can
+move a task, so the time of an election does not count. `progress.py` limits that time.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ class IdleSlotChecker(Checker):
     name = "idle"
     promise = "no slot stays idle while a task that could run there waits elsewhere"
 
-    def __init__(self, clients: Callable[[], list[SimulatedClient]]) -> None:
+    def __init__(self, clients: Callable[[], list[SimulatedClient]], has_leader: Callable[[], bool]) -> None:
         self.idle_us = IDLE_US
-        self._clients = clients
+        self._clients, self._has_leader = clients, has_leader
         self._running: dict[Any, Name] = {}  # By node.
         self._since_us: dict[tuple[Name, str], int] = {}  # Since when a task has waited beside an idle client.
 
@@ -48,7 +49,7 @@ class IdleSlotChecker(Checker):
 
     def periodic_check(self, machine: Machine, now_us: int, cause: str, waiting: Set[str]) -> None:
         before, self._since_us, state = self._since_us, {}, machine.world
-        if cause or not state.rules.feeds_idle_slots:
+        if cause or not state.rules.feeds_idle_slots or not self._has_leader():
             return
         cores = {it.id: it.agent.core for it in self._clients() if it.is_up and not it.paused}
         if not all(name in cores and _is_in_touch(state, name, cores[name]) for name in state.live_clients):

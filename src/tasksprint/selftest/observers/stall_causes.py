@@ -63,6 +63,14 @@ class StallCauses:
         is_majority = cluster.truth.has_majority([host.voter for host in voting if host.voter not in behind])
         return None if is_majority else Exemption.NO_MAJORITY
 
+    def has_leader(self) -> bool:
+        """Return whether a coordinator whose faults have ended leads. One that stays isolated may believe so too."""
+        cluster = self._cluster
+        if any(host.leads for host in cluster.faults.healed):
+            return True
+        cluster.world.exempt(Exemption.NO_LEADER)
+        return False
+
     def waiting(self) -> set[str]:
         """Return the ids of the jobs that have a valid reason of their own to stall."""
         for_clients = self._waiting_for_backoff() | self._waiting_for_holders() | self._with_suspects()

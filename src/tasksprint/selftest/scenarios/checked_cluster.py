@@ -126,7 +126,7 @@ class CheckedCluster(SimulatedCluster):
         return (3, 3, 3, 3, 5, 1)[self.world.between(0, 5)]
 
     def _checkers(self) -> list[Checker]:
-        return [*cluster_checkers(), IdleSlotChecker(lambda: self.clients)]
+        return [*cluster_checkers(), IdleSlotChecker(lambda: self.clients, lambda: self.causes.has_leader())]
 
     def _populate(self) -> None:
         """Create the clients, the jobs and the other participants."""

@@ -19,6 +19,7 @@ class Exemption(Enum):
     HOLDER_AWAITED = "no progress required of a job: a client with a checkpoint or an actor's state may return"
     CLIENTS_AWAITED = "no progress required of a job: a task has lost too many clients, which may return"
     # Cases in which a check is skipped.
+    NO_LEADER = "idle slots not checked: a leader is being elected"
     LOST_RESULT = "dropped result not checked: a fault damaged it or kept it from being stored"
     MAJORITY_LOST = "no convergence required: a majority of the disks was lost"
     NO_WITNESSES = "no halt required: too few coordinators can judge a wrong digest"
