@@ -96,12 +96,6 @@ _HOMES = {  # The module that defines each name. All other names are in the SDK.
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'tasksprint' has no attribute {name!r}")
-    import sys
     from importlib import import_module
 
-    if (module := f"tasksprint.{_HOMES.get(name, 'sdk')}") not in sys.modules:
-        from tasksprint.sdk.thread_frames import without_collection
-
-        with without_collection():  # Collecting would take a tenth of the time of the import.
-            import_module(module)
-    return getattr(import_module(module), name)
+    return getattr(import_module(f"tasksprint.{_HOMES.get(name, 'sdk')}"), name)

@@ -6,8 +6,6 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from tasksprint.basics.names import user_folder_name
-
 PACKAGES = "requirements"  # The entry of the directory that has a subdirectory with the packages of each user.
 
 
@@ -15,13 +13,10 @@ def home() -> Path:
     return Path(os.environ.get("TASKSPRINT_HOME", user_home() / ".tasksprint")).expanduser()
 
 
-def packages_folder(environment: Mapping[str, str], owner: str) -> Path:
-    """Return the directory for the packages of a job's owner, given the environment of a node.
-
-    A sandbox shows a node this directory and no other user's, so users cannot change each other's packages.
-    """
+def packages_folder(environment: Mapping[str, str]) -> Path:
+    """Return the directory with the packages of all users, given the environment of a node."""
     top = environment.get("TASKSPRINT_HOME") or os.path.join(environment.get("HOME", user_home()), ".tasksprint")
-    return Path(top).expanduser().absolute() / PACKAGES / user_folder_name(owner)
+    return Path(top).expanduser().absolute() / PACKAGES
 
 
 def user_home() -> Path:

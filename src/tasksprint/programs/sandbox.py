@@ -106,7 +106,7 @@ class Sandbox:
         """Return the directories that have a subdirectory for each user: packages, input files and temporary files."""
         copies = self._owner / "files"  # Only a client has it.
         temporary = (account_folder(parent, create=True) for parent in (None, RAM_DISK))
-        return [packages_folder(environment, "").parent, *[copies] * copies.is_dir(), *filter(None, temporary)]
+        return [packages_folder(environment), *[copies] * copies.is_dir(), *filter(None, temporary)]
 
     def _mounts(self, per_user: Iterable[Path] = (), shown: Iterable[Path] = ()) -> list[str]:
         """Return the `bwrap` arguments that hide private paths, and expose the parts that a program needs.

@@ -74,8 +74,10 @@ class LeasedCalls:
         step = steps.Step(op=call.op, calls=[row], direct=True, token=self._token, saves=call.op == steps.CHANGE)
         self.call, call.was_leased = call, True
         links, arguments = actor.residents.links, msgspec.json.encode({"step": step})
-        place = actor.calls.job_id, next(links.serials), actor.calls.next_task - 1
-        request = LeasedCall(*place, f"{STEP_PREFIX}{call.name}"[:NAME_CHARS], arguments, 0, actor.number, call.number)
+        name, serial, latest = f"{STEP_PREFIX}{call.name}"[:NAME_CHARS], next(links.serials), actor.calls.next_task - 1
+        request = LeasedCall(
+            actor.calls.job_id, serial, latest, name, arguments, actor=actor.number, number=call.number
+        )
         links.call(self._host[1], request, partial(self._receive, call, self._host))
         # After a stall of the script, the answer gets one more turn of the loop.
         self._timer = thread.loop.call_later(PATIENCE_S, thread.soon, partial(self._give_up, call))

@@ -317,7 +317,7 @@ class CallRunner:
                 data = None if piece is None else await _in_memory(piece)
             if call not in self._open.calls:  # It has been killed meanwhile.
                 return
-            if piece is not None and self._has_lapsed(call, piece, data):
+            if piece is not None and self._resend_if_lapsed(call, piece, data):
                 return
             call.has_files = bool(call.arrival) or any(each.has_files for each in before)
             if request is not None:  # The call has seen files that have been refused.
@@ -363,7 +363,7 @@ class CallRunner:
         if data is None and piece.read().startswith(_RETURNED):
             self._send_with_copy(call)
             return
-        if self._has_lapsed(call, piece, data):
+        if self._resend_if_lapsed(call, piece, data):
             return
         self._arguments.on_result(call, piece, data)
         if call.ticket is not None and not is_recorded and (result := _to_record(call, piece, data)) is not None:
@@ -388,8 +388,8 @@ class CallRunner:
         else:
             (self._open.resolve if kind == blobs.VALUE else self._open.reject)(call, outcome)
 
-    def _has_lapsed(self, call: Call[Any], piece: Piece, data: memoryview | None) -> bool:
-        """Send a call again if this result is that of a lease which the cluster has started again."""
+    def _resend_if_lapsed(self, call: Call[Any], piece: Piece, data: memoryview | None) -> bool:
+        """If the result only says that the call's lease has lapsed, send the call again and return True."""
         if call.stand_in is None or (piece.read()[1:2] if data is None else data[:1]) != blobs.LAPSED.encode():
             return False
         self._open.owner.dropped(call.task, call.size)

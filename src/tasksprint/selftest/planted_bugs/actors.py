@@ -86,7 +86,7 @@ def leased_call_made_twice(patch: Patch) -> None:
     """A step runs its call on the object that the same call has already changed as a leased one."""
 
     def repeating(self: ActorNode, step: Any, token: str) -> None:
-        if self._direct is not None and (self._direct.before, self._direct.after) == (token, self._token):
+        if self._leased is not None and (self._leased.before, self._leased.after) == (token, self._token):
             self._token = token
 
     patch.set(ActorNode, "_adopt", repeating)

@@ -86,7 +86,7 @@ class Check:
         return " ".join(f"{method}:{found.hexdigest()[:8]}{error}" for method, found, error in self._runs)
 
 
-class _Direct(NamedTuple):
+class _Leased(NamedTuple):
     """The latest leased call."""
 
     calls: list[list[Any]]
@@ -113,7 +113,7 @@ class ActorNode:
         self._keeps_seeds = False
         self._work_s = 0.0  # The duration of the latest steps that have changed the object.
         self._is_cheap = True  # Whether the latest attempt to save the whole object has given a cheap state.
-        self._direct: _Direct | None = None
+        self._leased: _Leased | None = None
         self._needed_files = 0  # The last step that had changed files before the object was loaded.
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
@@ -125,7 +125,7 @@ class ActorNode:
         if op == steps.RESTORE:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
         if step.get("direct"):
-            return self._run_direct(step)
+            return self._run_leased(step)
         if op == steps.MAIL:
             files = self._node.worker.load(step["files"])
             letters = mailbox.serve(self._node.work, files, collects=step.get("collects", False))
@@ -169,7 +169,7 @@ class ActorNode:
             result = result | {"direct": self._token}
         return result
 
-    def _run_direct(self, step: Step) -> dict[str, Any]:
+    def _run_leased(self, step: Step) -> dict[str, Any]:
         """Return the result of a leased call if the script may give its answer, and otherwise nothing."""
         token, node = step["token"], self._node
         if token != self._token or not token:
@@ -180,10 +180,10 @@ class ActorNode:
             make = partial(node.piece, kind, pickled, buffers, name)
             return make() if blobs.is_small(pickled, buffers) else make  # Only a task has a directory for files.
 
-        self._direct, self._node = None, node._replace(piece=piece)
+        self._leased, self._node = None, node._replace(piece=piece)
         try:
             result = self._run_calls(step, False)
-            self._direct = _Direct(step["calls"], token, self._token, result)
+            self._leased = _Leased(step["calls"], token, self._token, result)
             if node.worker.directory is not None and node.worker.directory.has_changes():
                 return {}  # Only a step returns files.
             result = self._completed(step, result)
@@ -196,10 +196,10 @@ class ActorNode:
 
     def _adopt(self, step: Step, token: str) -> dict[str, Any] | None:
         """Return the result that the step's call has had as a leased call, or None if it has yet to run."""
-        direct = self._direct
-        if direct is None or (direct.calls, direct.before, direct.after) != (step.get("calls"), token, self._token):
+        leased = self._leased
+        if leased is None or (leased.calls, leased.before, leased.after) != (step.get("calls"), token, self._token):
             return None
-        self._direct, result = None, direct.result
+        self._leased, result = None, leased.result
         if callable(result["value"]):
             result["value"] = result["value"]()
         if step["op"] == steps.CHANGE:  # A replay of the step must arrive at the same token.

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tasksprint.basics.home import packages_folder
+from tasksprint.basics.names import user_folder_name
 from tasksprint.sdk.inheritance import OWNER
 from tasksprint.worker.caller_code.user_code import UNPACKED
 from tasksprint.worker.packages import children, differences, distributions, on_demand, provision
@@ -26,7 +27,11 @@ class Provided(NamedTuple):
 
 
 def user_folder(environment: Mapping[str, str]) -> Path:
-    return packages_folder(environment, environment.get(OWNER, ""))
+    """Return the directory for the packages of the job's owner, given the environment of a node.
+
+    A sandbox shows a node this directory and no other user's, so users cannot change each other's packages.
+    """
+    return packages_folder(environment) / user_folder_name(environment.get(OWNER, ""))
 
 
 def provide(plan: Plan, home: Path, job_folder: Path, read_part: provision.ReadPart, letters: str = "") -> Provided:

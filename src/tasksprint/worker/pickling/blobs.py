@@ -170,7 +170,7 @@ def checksum(pickled: bytes | memoryview, buffers: Buffers) -> bytes:
 
 
 def location(path: str, start: int, size: int, of_contents: bytes, intact_s: float = 0.0) -> str:
-    """Return a string with a blob's position in a local file, its checksum, and when it was intact: by default now."""
+    """Return a string with a blob's position in a local file, its checksum, and the time of that (default: now)."""
     return f"{LOCATION}{start} {size} {of_contents.hex()} {intact_s or time.time()} {path}"
 
 
@@ -217,7 +217,7 @@ def _verify_file(path: str, span: tuple[int, int], expected: str, version: objec
 
 
 def _verify(data: memoryview, path: str, expected: str) -> None:
-    """Raise OSError unless the blob, which comes from the file `path`, has `expected` as either kind of checksum."""
+    """Raise OSError unless the blob, which comes from the file `path`, has this `checksum` or `file_checksum`."""
     with suppress(struct.error, ValueError):
         if checksum(*split(data)[1:]).hex() == expected or file_checksum([data]).hex() == expected:
             return
