@@ -106,7 +106,7 @@ def directory(run: Run) -> Rows:
 
 
 def resume(run: Run) -> Rows:
-    found = _script(run, "resume.py", "--items", run.size(100_000, 100), "--rounds", run.size(3, 1))
+    found = _script(run, "resume.py", "--items", run.size(100_000, 100), "--rounds", "1")
     rows = [["Run", "With `resume=`", "Compared with", "Ratio"]]
     for label, ours, other, name in [
         ("The first", found["recording"], found["plain"], "without it"),
