@@ -74,6 +74,7 @@ HANDOVERS_MS: Final = 600_000
 # How much cluster time a job waits for a dead client that has a checkpoint, or that alone could run its tasks. A longer
 # client timeout adds to this time.
 RETURN_MS: Final = 30_000
+GRACE_S: Final = 600.0  # By default, an unnamed job ends when its caller has been silent for this long.
 GRACE_MAX_S: Final = 10**12  # An infinite grace time (an Executor's `grace_s`) is sent as this value.
 # After a task has failed on a client, it avoids that client for this much cluster time. Each further failure multiplies
 # the time by ten.

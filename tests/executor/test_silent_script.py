@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tasksprint.submitter.caller_job import GRACE_S
+from tasksprint.limits import GRACE_S
 from tasksprint.worker.letters import mailbox, sending
 
 

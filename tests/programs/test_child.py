@@ -15,7 +15,8 @@ from tests.waiting import TIMEOUT_S
 
 from tasksprint.apps.commands.spawn import Spawner
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB
-from tasksprint.programs.child import StartError, clean_environment, describe_exit
+from tasksprint.programs.child import StartError, describe_exit
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.programs.processes import Processes
 from tasksprint.programs.reaper import Reaper
 

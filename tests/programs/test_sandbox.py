@@ -16,7 +16,8 @@ from tests.programs.fake_cgroups import FakeCgroups
 
 from tasksprint.basics.names import user_folder_name
 from tasksprint.programs.cgroup import Cgroup
-from tasksprint.programs.child import StartError, clean_environment
+from tasksprint.programs.child import StartError
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.programs.private import remember, remembered
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.programs.sandbox import BWRAP, KEYS, NoSandbox, Sandbox

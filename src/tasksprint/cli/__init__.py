@@ -16,9 +16,10 @@ from typing import Any
 
 from tasksprint.basics.standard_streams import reserve_descriptors
 
+_SHARED = ("uvloop", "tasksprint.cli.daemons.daemons", "tasksprint.storage", "tasksprint.transport")
 _DAEMONS = {
-    "coordinator": ("uvloop", "tasksprint.cli.daemons.coordinator", "tasksprint.coordinator.shell.server"),
-    "client": ("uvloop", "tasksprint.cli.daemons.daemons", "tasksprint.client.agent"),
+    "coordinator": ("tasksprint.cli.daemons.coordinator", "tasksprint.coordinator.shell.server"),
+    "client": ("tasksprint.client.agent",),
 }
 
 
@@ -31,25 +32,36 @@ def main() -> None:
     _open_standard_streams()
     _complete_partial_writes()
     if "--owned" in sys.argv and sys.argv[1] in _DAEMONS:
-        _preload(_DAEMONS[sys.argv[1]])
+        _preload(sys.argv[1])
     from tasksprint.cli.commands import run_program
 
     run_program(ends_process=True)
 
 
-def _preload(modules: tuple[str, ...]) -> None:
+def _preload(daemon: str) -> None:
     """Import a daemon's modules with garbage collection off, since collecting would take a fifth of the startup time.
 
     Startup time matters because a script or command that starts a local cluster waits for its daemons.
     """
     gc.disable()
-    from tasksprint.programs import fork_server
+    from tasksprint.programs import fork_server, standby
 
     fork_server.start()
-    for module in modules:
+    for module in _SHARED:
+        __import__(module)
+    is_standby = sys.argv[-1].startswith(standby.OPTION)
+    if is_standby and standby.fork_coordinator():
+        daemon = "coordinator"
+    for module in _DAEMONS[daemon]:
         __import__(module)
     gc.freeze()
     gc.enable()
+    if is_standby:
+        from tasksprint.cli.own_command_line import show
+
+        python = sys.orig_argv[: 1 - len(sys.argv)]
+        standby.await_arguments()
+        show([*python, *sys.argv[1:]])
 
 
 def _open_standard_streams() -> None:

@@ -3,7 +3,8 @@
 From the top down, as the import contract orders them:
 
 - `pool/` is `tasksprint.Pool`, and `integrations/` is the joblib backend.
-- `executor` is the public class. `dask/`, `mapreduce` and `collection` implement its methods for whole computations.
+- `executor` is the public class, and `opening` its constructor. `dask/`, `mapreduce` and `collection` implement its
+  methods for whole computations.
 - `submission` pickles a call in the user's thread and hands it to the `session`, which owns all the parts below.
 - `map/`, `actors/`, `reports/` and `kept_results` are one feature each, and know nothing of one another.
 - `runtime/` is what they share: the background thread, the job, the unresolved futures and ordinary calls.

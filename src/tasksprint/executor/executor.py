@@ -1,14 +1,15 @@
-"""`Executor`, the public interface of this package."""
+"""`Executor`, the public interface of this package.
+
+This module imports the Executor's parts only when they are used. Workers import it with the user's modules and need
+none of them, and a script's local cluster starts while they are being imported (`runtime.early_start`).
+"""
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import functools
 import inspect
-import math
 import os
-import secrets
 import sys
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
@@ -17,47 +18,27 @@ from concurrent.futures.process import ProcessPoolExecutor  # A script may have 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
-from tasksprint.api.connect import resolve_address
-from tasksprint.api.notebook import notebook_card
-from tasksprint.basics.units import counted
 from tasksprint.executor import script_exit
-from tasksprint.executor.actors.creation import Actors
-from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
-from tasksprint.executor.caller_code import main_module
-from tasksprint.executor.caller_code.context import Preparation
-from tasksprint.executor.caller_code.requirements import ENVIRONMENT, Requirements
-from tasksprint.executor.files.arguments import Lists
-from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall, for_asyncio
+from tasksprint.executor.defaults import DefaultGrace, DefaultRequirements, DefaultSeed
 from tasksprint.executor.libraries import require
-from tasksprint.executor.map import map_iterator
-from tasksprint.executor.map.items import ReplacedSubmitter
-from tasksprint.executor.map.progress import ItemCounter, bar_for
+from tasksprint.executor.nested_future import NO_NESTED_REPORTS, InnerCall
 from tasksprint.executor.options import DEFAULTS, CallOptions, updated
-from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays, Pickled
-from tasksprint.executor.requests import Requests, name_of
-from tasksprint.executor.resume.resumer import Resumer
-from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
-from tasksprint.executor.seeds import ScriptSeeds
-from tasksprint.executor.session import Session
-from tasksprint.executor.settings import (
-    DefaultGrace,
-    DefaultRequirements,
-    DefaultSeed,
-    ExecutorSettings,
-    check_name,
-    check_place,
-)
-from tasksprint.executor.submission import NestedSubmission, Submission
+from tasksprint.executor.runtime.early_start import early_start
+from tasksprint.limits import GRACE_S
 from tasksprint.programs.cores import available_cores
-from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.wire.job_progress import JobProgress
-from tasksprint.worker import inner
-from tasksprint.worker.caller_code.spawn import refuse_during_import
+from tasksprint.sdk.thread_frames import without_collection
+from tasksprint.worker.caller_code.guard import refuse_during_import
 from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
+    import asyncio
+
     from tasksprint.api.cluster import Cluster
+    from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
     from tasksprint.executor.collection import Collection
+    from tasksprint.executor.futures import Call
+    from tasksprint.executor.pickling.pickles import Pickled
+    from tasksprint.executor.submission import Submission
 
 NO_NESTED_ACTORS = "only the script can create, find and save actors: pass the handle of an actor as an argument"
 NOT_NESTED = (
@@ -150,59 +131,20 @@ class Executor(ProcessPoolExecutor):
             raise ValueError("max_workers must be greater than 0")
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
-        check_place(address, cluster=cluster, secret_file=secret_file, coordinators=coordinators, folder=folder)
-        main_module.redirect()
-        preparation = Preparation(environment, Requirements(requirements), max_tasks_per_child, state)
-        preparation.seeds = self._seeds = ScriptSeeds() if isinstance(seed, DefaultSeed) else None
-        chosen_seed = None if seed is None or isinstance(seed, DefaultSeed) else int(seed)
-        if seed is None:
-            if name:
-                raise ValueError("seed=None cannot be used with a name, because a later script must use the same seed")
-            seed = secrets.randbits(63)
-        check_name(name, address, folder)
         self._max_workers = max_workers or available_cores()
-        paths: dict[str, Any] = {"lists": Lists.checked(files, outputs), "is_on_this_machine": address is None}
-        variables = ascii(sorted(preparation.environment.items())).encode()
-        setup = initializer, initargs, variables, chosen_seed
-        resumer = None if resume is None else Resumer(resume, setup, follows_seeds=self._seeds is not None)
-        if address is None:
-            settings = ExecutorSettings(name, seed, workers=self._max_workers, grace_s=math.inf, **paths)
-            kept = None if folder is None else Path(folder).absolute()
-            backend: Backend = LocalBackend(self._max_workers, coordinators, kept, preparation.environment)
-        else:
-            workers = max_workers or 0
-            resolved = resolve_address(address, cluster, secret_file)
-            if isinstance(requirements, DefaultRequirements) and resolved.has_scripts_packages:
-                preparation.requirements = Requirements(ENVIRONMENT)
-            backend = RemoteBackend(resolved)
-            settings = ExecutorSettings(
-                name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
-                outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,
-            )  # fmt: skip
         self._where = "this machine" if address is None else str(address)
-        self._preparation, self._has_initializer = preparation, initializer is not None
-        self._session = session = Session(backend, settings)
-        if resumer is not None:
-            resumer.attach(session)
-        session.start()
-        script_exit.sessions.add(session)
-        if address is not None and session.job.is_own:
-            resolved.users[session] = script_exit.close_early
-        try:
-            if address is not None or name:
-                session.opened.result()  # Report connection problems now instead of at the first call.
-            requests = Requests(session.data, preparation, session.data.spool, session.directory)
-            # `map` cannot run many calls in one task for a named Executor, which needs one task for each future, nor
-            # with `max_tasks_per_child`, because a worker counts tasks and not calls.
-            sends_ranges = not name and max_tasks_per_child is None
-            self._submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
-            self._submission.resumer = resumer
-            self._actors = Actors(session.residents, requests)
-            if initializer is not None:
-                requests.initialize_with(initializer, initargs)
-        except BaseException:
-            session.close(wait=True, at_once=True)
-            raise
+        self._has_initializer = initializer is not None
+        with early_start(address is None and folder is None and not environment) as early:
+            with without_collection():  # It would take a tenth of the time, and more in a large script.
+                from tasksprint.executor.opening import open_executor
+
+            self._submission, self._actors, self._preparation = open_executor(
+                address, early, name=name, resume=resume, max_workers=max_workers, seed=seed, initializer=initializer,
+                initargs=initargs, max_tasks_per_child=max_tasks_per_child, environment=environment,
+                requirements=requirements, files=files, outputs=outputs, state=state, grace_s=grace_s,
+                coordinators=coordinators, folder=folder, cluster=cluster, secret_file=secret_file,
+            )  # fmt: skip
+        self._session = self._submission.session
 
     # --- Calls ---
 
@@ -276,6 +218,12 @@ class Executor(ProcessPoolExecutor):
             RuntimeError: The Executor has been shut down, or 1 GiB from an iterator is waiting for workers.
             BrokenProcessPool: The cluster is lost, or the initializer has failed.
         """
+        from tasksprint.executor.map import map_iterator
+        from tasksprint.executor.map.items import ReplacedSubmitter
+        from tasksprint.executor.map.progress import ItemCounter, bar_for
+        from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
+        from tasksprint.executor.requests import name_of
+
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         arguments, count = map_iterator.inputs(iterables)
@@ -320,6 +268,8 @@ class Executor(ProcessPoolExecutor):
             RuntimeError: The Executor has been shut down.
             BrokenProcessPool: The cluster is lost, or the initializer has failed.
         """
+        from tasksprint.executor.futures import for_asyncio
+
         return for_asyncio(self.submit(fn, *args, **kwargs))
 
     async def amap(self, fn: Callable[..., _T], *iterables: Iterable[Any]) -> AsyncIterator[_T]:
@@ -335,6 +285,8 @@ class Executor(ProcessPoolExecutor):
         Raises:
             Exception: The exception of the first call that fails, or any exception of `submit`.
         """
+        from tasksprint.executor.map import map_iterator
+
         arguments = self._submission.reading(fn, *map_iterator.inputs(iterables))
         submitter_for = functools.partial(self._submission.submitter, fn, None)
         async for result in map_iterator.as_completed(submitter_for, arguments):
@@ -357,6 +309,8 @@ class Executor(ProcessPoolExecutor):
             RuntimeError: The Executor has been shut down.
             BrokenProcessPool: The cluster is lost, or the initializer has failed.
         """
+        from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
+
         return self._submission.put(data, Arrays(LARGE_ARRAY_BYTES, in_place=True))
 
     def mapreduce(
@@ -500,6 +454,8 @@ class Executor(ProcessPoolExecutor):
         Raises:
             ValueError: The future does not come from this Executor.
         """
+        from tasksprint.executor.actors.handles import Actor, Stream
+
         if isinstance(future, Actor):
             self._actors.kill(future)
         elif isinstance(future, Stream):
@@ -529,6 +485,8 @@ class Executor(ProcessPoolExecutor):
         return self._session.reports.stream([self._own(future, "as_reported") for future in futures], timeout)
 
     def _own(self, future: Future[_T], method: str) -> Call[_T]:
+        from tasksprint.executor.futures import Call
+
         if not isinstance(future, Call) or future.owner is not self._session:
             raise ValueError(f"{method}() needs a future that this Executor returned")
         return future
@@ -744,7 +702,7 @@ class Executor(ProcessPoolExecutor):
     @property
     def seed(self) -> int | None:
         """The seed with which a later Executor repeats the random numbers, or None if this one was not given `seed`."""
-        return self._session.job.settings.seed if self._seeds is None else None
+        return self._session.job.settings.seed if self._preparation.seeds is None else None
 
     @property
     def _broken(self) -> str:  # type: ignore[override]
@@ -762,6 +720,10 @@ class Executor(ProcessPoolExecutor):
         return f"<tasksprint.Executor{name} on {self._where}: {state}>"
 
     def _repr_html_(self) -> str | None:
+        from tasksprint.api.notebook import notebook_card
+        from tasksprint.basics.units import counted
+        from tasksprint.wire.job_progress import JobProgress
+
         if not hasattr(self, "_session"):
             return None
         job, counts = self._session.job, self._session.open_calls.counter.counts()
@@ -846,6 +808,8 @@ class NestedExecutor(Executor):
         self._futures: weakref.WeakSet[InnerCall] | None = weakref.WeakSet()  # None after the shutdown.
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        from tasksprint.worker import inner
+
         if self._futures is None:
             raise RuntimeError("cannot schedule new futures after shutdown")
         calls = inner.current_calls()
@@ -855,6 +819,8 @@ class NestedExecutor(Executor):
 
     @property
     def _submission(self) -> Submission:  # type: ignore[override]
+        from tasksprint.executor.submission import NestedSubmission
+
         return NestedSubmission(self.submit)
 
     def options(self, **options: Any) -> Executor:
@@ -895,6 +861,8 @@ class NestedExecutor(Executor):
         raise RuntimeError(NO_NESTED_REPORTS)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        from tasksprint.worker import inner
+
         futures, self._futures = list(self._futures or ()), None
         for future in futures if cancel_futures else ():
             future.cancel()

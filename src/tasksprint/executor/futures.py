@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import Any, NoReturn, Protocol, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast
 
 from msgspec import Struct
 
-from tasksprint.executor import outcomes
 from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.sender import GlobalsTable
@@ -21,13 +19,11 @@ from tasksprint.executor.pickling.late_copies import LateCopy
 from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.wire.leases import FIRST_TASK
 from tasksprint.wire.messages import CallEnd
-from tasksprint.worker import inner
 from tasksprint.worker.pickling import blobs
 
 # The maximum size of an argument's temporary file that a future keeps, so that a lost result can be recomputed. The
 # limit is the size of a small pickle plus the file's header.
 KEPT_BYTES = blobs.SMALL_BYTES + blobs.ALIGNMENT_BYTES
-NO_NESTED_REPORTS = "the reports of nested calls cannot be read, because they run only while the outer call waits"
 _OWN_READERS = tuple(f"tasksprint.executor.{part}" for part in ("map", "pool", "resume", "runtime"))
 _T = TypeVar("_T")
 
@@ -334,48 +330,3 @@ def for_asyncio(call: Future[_T]) -> asyncio.Future[_T]:
     relay.add_done_callback(lambda _: relay.cancelled() and call.cancel())
     call.add_done_callback(pass_on)
     return asyncio.wrap_future(relay)
-
-
-class InnerCall(Future[Any]):
-    """The future of a nested call. The call runs lazily, when the future is first inspected.
-
-    The methods of `Future`, `wait` and `as_completed` all read `_condition` first, so that property runs the call.
-    """
-
-    def __init__(self, calls: inner.InnerCalls, call: inner.Inner) -> None:
-        self._call: inner.Inner | None = None
-        self._starting = threading.RLock()  # Several threads may ask for the result.
-        super().__init__()
-        self._calls, self._call = calls, call
-
-    @property
-    def _condition(self) -> threading.Condition:
-        with self._starting:
-            if (call := self._call) is not None:
-                kind, value = self._calls.outcome(call)
-                self._call = None
-                if kind == blobs.VALUE:
-                    self.set_result(value)
-                else:
-                    self.set_exception(outcomes.exception(value))
-        return self._own_condition
-
-    @_condition.setter
-    def _condition(self, condition: threading.Condition) -> None:
-        self._own_condition = condition
-
-    @property
-    def reports(self) -> NoReturn:
-        raise RuntimeError(NO_NESTED_REPORTS)
-
-    reported = reports
-
-    def cancel(self) -> bool:
-        """Cancel the call unless it has already run.
-
-        Returns:
-            True if the call is cancelled, and False if it has finished.
-        """
-        if self._call is not None and self._calls.cancel(self._call):
-            self._call = None
-        return super().cancel()

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import atexit
 import concurrent.futures.thread  # noqa: F401  # Its hook stops all thread pools, so it must run after ours.
 import sys
 import threading
 import traceback
 import weakref
+from typing import TYPE_CHECKING
 
 from tasksprint.executor.runtime import unread_failures
-from tasksprint.executor.session import Session
+
+if TYPE_CHECKING:
+    from tasksprint.executor.session import Session
 
 INTERRUPTED_S = 2.0  # How long an interrupted script waits for each Executor to stop its calls.
 
@@ -23,7 +25,8 @@ def is_interrupt(error: BaseException | None) -> bool:
     """Return whether an exception stands for Ctrl-C. `asyncio.run` turns that into a cancellation."""
     while isinstance(error, SystemExit):
         error = error.__context__
-    return isinstance(error, KeyboardInterrupt | asyncio.CancelledError)
+    cancelled = getattr(sys.modules.get("asyncio"), "CancelledError", ())  # An import would delay a worker's exit.
+    return isinstance(error, (KeyboardInterrupt, cancelled))
 
 
 def close_early(session: Session) -> None:

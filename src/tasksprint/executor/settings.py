@@ -7,26 +7,15 @@ from msgspec.structs import force_setattr
 
 from tasksprint.api.connect import OpenCluster, resolve_address
 from tasksprint.executor.files.arguments import Lists
+from tasksprint.limits import GRACE_S
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.submitter.caller_job import GRACE_MIN_S, GRACE_S
+from tasksprint.submitter.caller_job import GRACE_MIN_S
 
 KEEPS_NOTHING = (
     "name={!r} would keep nothing, because this cluster is deleted when the script ends. For calls that continue "
     'without the script, use a cluster that outlives it, such as Cluster.ssh(hosts, name="lab"). To skip the finished '
     'calls when the script runs again, use resume="DIRECTORY" instead of the name'
 )
-
-
-class DefaultSeed(int):
-    """The seed of a user who has chosen none, so that the script's generators decide."""
-
-
-class DefaultGrace(float):
-    """A grace time that the user has not chosen."""
-
-
-class DefaultRequirements(tuple[str, ...]):
-    """The requirements of a user who has named none, so that the kind of cluster decides."""
 
 
 class ExecutorSettings(Struct, frozen=True):

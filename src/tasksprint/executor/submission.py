@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from pickle import PicklingError
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tasksprint.executor.actors.method_call import FIRST_NUMBER
 from tasksprint.executor.call_counter import Expected
@@ -20,8 +20,10 @@ from tasksprint.executor.pickling.pickles import Arrays, pickled
 from tasksprint.executor.requests import Function, Requests, name_of
 from tasksprint.executor.resume.resumer import Resumer, ResumingSubmitter, with_keywords
 from tasksprint.executor.resume.tickets import Ticket
-from tasksprint.executor.session import Session
 from tasksprint.worker.integrations import pool_functions
+
+if TYPE_CHECKING:
+    from tasksprint.executor.session import Session
 
 SubmitOne = Callable[[tuple[Any, ...]], Future[Any]]  # It takes the arguments of one call.
 

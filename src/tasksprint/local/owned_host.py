@@ -17,7 +17,8 @@ from typing import Any
 
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import exit_reason
-from tasksprint.programs.child import MACHINE_VARIABLES, describe_exit
+from tasksprint.programs.child import describe_exit
+from tasksprint.programs.inherited import MACHINE_VARIABLES
 from tasksprint.programs.processes import Child, SystemProcesses
 from tasksprint.programs.site_variables import OF_SESSION, ScriptVariables, inherited
 

@@ -22,6 +22,7 @@ from tasksprint.local.log import ClusterLog, exit_reason
 from tasksprint.programs import slurm_allocation
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
+from tasksprint.programs.standby import Standbys
 
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
 KILLED_S = 10.0  # How long to wait for killed processes. They exit immediately unless a disk stalls.
@@ -33,6 +34,7 @@ class SupervisedDaemon(Struct):
     name: str
     words: list[str]  # The arguments of `tasksprint` for the next start.
     environment: Mapping[str, str] | None = None
+    standbys: Standbys | None = None  # One of them may become its first process.
     child: Child | None = None
     output: bytes = b""
     ready: Any = None  # The JSON line that the daemon prints when it is ready, once it has done so.
@@ -151,6 +153,7 @@ class DaemonSupervisor:
             [*self.program, *daemon.words, "--owned"],
             folder=self.folder,
             environment={**slurm_allocation.variables(), **(daemon.environment or {})},
+            standbys=daemon.standbys,
             on_output=lambda data: self._on_output(daemon, data),
             on_stderr=lambda data: self._log.add(daemon.name, data),
             on_exit=lambda code: self._exited(daemon, code),

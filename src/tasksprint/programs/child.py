@@ -18,22 +18,23 @@ import resource
 import select
 import shutil
 import signal
-import site
 import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
-from tasksprint.programs import fork_server, forks, gpus, slurm_allocation
+from tasksprint.programs import fork_server, forks
 from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.command_variables import without_values
 from tasksprint.programs.deadlines import Deadlines
+from tasksprint.programs.inherited import clean_environment, no_core_dumps
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox, exit_code, hidden_paths
+from tasksprint.programs.standby import Standbys
 from tasksprint.sdk import inheritance
 
 # The maximum number of bytes to read from a pipe at once. That is up to a thousand short replies, which take about 20
@@ -51,43 +52,10 @@ NICE_MAX = 19  # The highest nice value, which gives the lowest scheduling prior
 # to kill processes with a higher value.
 OOM_SCORE_STEP, OOM_SCORE_MAX = 500, 1000
 PYTHON = "@python"
-# The environment variables that describe the machine and this process's share of it. Every child inherits them.
-MACHINE_VARIABLES = (
-    "PATH", "HOME", "TMPDIR",
-    # Python itself may need these library paths in order to start, for example after `module load`.
-    "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH",
-    # An administrator sets these where OpenBLAS misjudges the processor, and would crash or compute wrong results.
-    "OPENBLAS_CORETYPE", "OPENBLAS_L2_SIZE",
-    # Without these GPU variables, a program would use GPUs that are allocated to other users.
-    gpus.VARIABLE, "CUDA_DEVICE_ORDER", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
-    "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
-    *slurm_allocation.VARIABLES,
-)  # fmt: skip
 
 
 class StartError(Exception):
     """The program could not be started. The message explains why to the user."""
-
-
-def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the environment for a user's program.
-
-    Only a few variables are passed on, so that the program runs alike on every machine. In an Executor's local cluster,
-    however, programs inherit all variables, as the workers of a process pool do.
-    """
-    inherits = inheritance.ENVIRONMENT in os.environ or inheritance.ENVIRONMENT in (extra or {})
-    names = os.environ if inherits else MACHINE_VARIABLES
-    environment = {name: os.environ[name] for name in names if name in os.environ}
-    environment.setdefault("PATH", "/usr/local/bin:/usr/bin:/bin")
-    environment["LANG"] = os.environ.get("LANG", "C.UTF-8")
-    environment.setdefault("PYTHONHASHSEED", "0")
-    ours = (name for name in os.environ if name.startswith("TASKSPRINT_") and name != "TASKSPRINT_SECRET_FILE")
-    environment.update((name, os.environ[name]) for name in ours)
-    environment.update(extra or {})
-    root, path = str(Path(__file__).resolve().parents[2]), environment.get("PYTHONPATH", "")
-    if root not in site.getsitepackages() and root not in path.split(os.pathsep):
-        environment["PYTHONPATH"] = f"{path}{os.pathsep}{root}" if path else root
-    return environment
 
 
 def expanded(command: Sequence[str]) -> list[str]:
@@ -106,17 +74,6 @@ def describe_exit(code: int) -> str:
     except ValueError:
         name = f"signal {-code}"
     return f"was ended by {name}" + (" (out of memory?)" if -code == signal.SIGKILL else "")
-
-
-@contextlib.contextmanager
-def no_core_dumps() -> Iterator[None]:
-    """Disable core dumps for processes started in this context, from their first instruction on."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_CORE)
-    resource.setrlimit(resource.RLIMIT_CORE, (0, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_CORE, (soft, hard))
 
 
 class ChildProcess:
@@ -141,6 +98,7 @@ class ChildProcess:
         expendable: bool = False,
         needs_own_pid: bool = False,
         sandbox: Sandbox | None = None,
+        standbys: Standbys | None = None,
     ) -> None:
         """Start the program, or raise StartError. If `on_output` is None, its stdout is discarded.
 
@@ -166,7 +124,7 @@ class ChildProcess:
         self.trouble = ""
         self.memory_limit = 0  # The child's memory limit in bytes, or 0 for none.
         self._stdin = self._stdout = self._stderr = self._pidfd = -1
-        self._process = self._popen(command, folder, environment)
+        self._process = self._popen(command, folder, environment, standbys)
         self.pid = self._process.pid
         try:
             self._adopt(nice)
@@ -202,13 +160,19 @@ class ChildProcess:
                 pipe.close()
 
     def _popen(
-        self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str] | None
-    ) -> subprocess.Popen[bytes] | fork_server.ForkedNode:
+        self,
+        command: Sequence[str],
+        folder: str | Path,
+        environment: Mapping[str, str] | None,
+        standbys: Standbys | None,
+    ) -> subprocess.Popen[bytes] | fork_server.ForkedProcess:
         command, variables = without_values(command, clean_environment(environment))
         argv = expanded(command)
         where = str(folder)
         if not os.path.isdir(where):
             raise StartError(f"cannot start {argv[0]!r}: its working directory {where} does not exist")
+        if standbys is not None and (taken := standbys.take(argv, where, variables)):
+            return taken
         if self._sandbox is None and (forked := fork_server.fork(argv, where, variables)):
             return forked
         if self._sandbox is not None:

@@ -26,12 +26,13 @@ from io import FileIO
 from tasksprint.sdk import inheritance
 
 ANSWER_S = 5.0  # Waiting blocks the client, whose heartbeat thread keeps it registered for at most 10 seconds.
-_PR_SET_CHILD_SUBREAPER = 36  # See https://man7.org/linux/man-pages/man2/PR_SET_CHILD_SUBREAPER.2const.html.
+# See https://man7.org/linux/man-pages/man2/PR_SET_CHILD_SUBREAPER.2const.html.
+_PR_SET_CHILD_SUBREAPER, _PR_GET_CHILD_SUBREAPER = 36, 37
 
 _server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
 
-class ForkedNode:
+class ForkedProcess:
     """The part of `subprocess.Popen` that `ChildProcess` uses."""
 
     def __init__(self, pid: int, stdin: FileIO, stdout: FileIO, stderr: FileIO) -> None:
@@ -61,27 +62,41 @@ def start() -> None:
             atexit.register(_stop)
 
 
-def fork(command: Sequence[str], folder: str, environment: Mapping[str, str]) -> ForkedNode | None:
+def fork(command: Sequence[str], folder: str, environment: Mapping[str, str]) -> ForkedProcess | None:
     """Return a new node in a session of its own, or None if the server does not run `command` or has failed."""
     if _server is None or _server[0].args != list(command):
         return None
     link, size = _server[1], inheritance.NUMBER_BYTES
     request = json.dumps([folder, dict(environment)]).encode()
-    with suppress(OSError), ExitStack() as stack, _adopting_orphans():
+    with suppress(OSError), ExitStack() as stack, adopting_orphans():
         stdin, stdout, stderr = ([*map(stack.enter_context, map(FileIO, os.pipe(), "rw"))] for _ in range(3))
         theirs = stdin[0], stdout[1], stderr[1]
         socket.send_fds(link, [len(request).to_bytes(size)], [each.fileno() for each in theirs])
         link.sendall(request)
-        # The two numbers arrive in any order, and at least one of them is 0.
-        if pid := int.from_bytes(link.recv(size)) + int.from_bytes(link.recv(size)):
+        if pid := forked_pid(link):
             # The client has raised its limit since it started the server.
             resource.prlimit(pid, resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE))
             stack.pop_all()
             for each in theirs:
                 each.close()
-            return ForkedNode(pid, stdin[1], stdout[0], stderr[0])
+            return ForkedProcess(pid, stdin[1], stdout[0], stderr[0])
     _stop()
     return None
+
+
+def forked_pid(link: socket.socket) -> int:
+    """Return the id of the process from `sdk.forking.fork_orphan` once it is a child of this one, or 0 if it is not."""
+    first, second = (link.recv(inheritance.NUMBER_BYTES) for _ in range(2))
+    return int.from_bytes(first) + int.from_bytes(second) if second else 0  # One of the two is 0.
+
+
+def disown() -> None:
+    """In a fork of the client, leave the server to the client."""
+    global _server
+    if _server is not None:
+        _server[0].returncode = 0
+        _server[1].close()
+        _server = None
 
 
 def _stop() -> None:
@@ -93,16 +108,18 @@ def _stop() -> None:
 
 
 @contextmanager
-def _adopting_orphans() -> Iterator[None]:
+def adopting_orphans() -> Iterator[None]:
     """Adopt descendants whose parent exits, but only in the block, because nothing here reaps a call's orphans."""
     import ctypes
 
-    def set_flag(value: int) -> None:
-        if ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, [value, 0, 0, 0])):
+    def control(option: int, value: int) -> None:
+        if ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, [value, 0, 0, 0])):
             raise OSError("this process cannot become a subreaper")
 
-    set_flag(1)
+    before = ctypes.c_int()
+    control(_PR_GET_CHILD_SUBREAPER, ctypes.addressof(before))
+    control(_PR_SET_CHILD_SUBREAPER, 1)
     try:
         yield
     finally:
-        set_flag(0)
+        control(_PR_SET_CHILD_SUBREAPER, before.value)

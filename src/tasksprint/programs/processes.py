@@ -15,6 +15,7 @@ from tasksprint.programs.memory_guard import MemoryGuard
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox
 from tasksprint.programs.site_variables import passed_on
+from tasksprint.programs.standby import Standbys
 
 
 class Child(Protocol):
@@ -82,6 +83,7 @@ class Start(TypedDict):
     nice: NotRequired[int]
     expendable: NotRequired[bool]  # Whether to kill the program, and not this process, when memory runs out.
     needs_own_pid: NotRequired[bool]  # Whether its process id must be unique on the machine, even in a sandbox.
+    standbys: NotRequired[Standbys | None]  # Processes that may run the command, instead of a new one.
 
 
 class Processes(Protocol):

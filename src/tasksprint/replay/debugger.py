@@ -7,8 +7,9 @@ import os
 import signal
 from pathlib import Path
 
-from tasksprint.programs.child import clean_environment, expanded
+from tasksprint.programs.child import expanded
 from tasksprint.programs.command_variables import without_values
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.replay.errors import ReplayError
 
 PDB = ["-m", "tasksprint.sdk.debugging"]

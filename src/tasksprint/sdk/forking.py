@@ -32,7 +32,7 @@ def serve(module: str) -> None:
     if _can_fork_safely():
         while (head := socket.recv_fds(link, NUMBER_BYTES, 3))[0]:
             request, streams = link.recv(int.from_bytes(head[0]), socket.MSG_WAITALL), head[1]
-            if _fork_orphan(link):
+            if fork_orphan(link):
                 link.detach()
                 _become_node(streams, *json.loads(request))
                 return
@@ -56,7 +56,7 @@ def _can_fork_safely() -> bool:
     return len(opened) == len(os.listdir("/proc/self/task")) == 1 and "numpy" not in sys.modules
 
 
-def _fork_orphan(link: socket.socket) -> bool:
+def fork_orphan(link: socket.socket) -> bool:
     """Fork a process whose parent exits at once, and send the answer. Return whether this is that process."""
     if parent := os.fork():
         has_failed = os.waitpid(parent, 0)[1] != 0

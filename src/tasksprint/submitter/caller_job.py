@@ -53,7 +53,6 @@ from tasksprint.wire.results import Piece
 ACK_DELAY_MS = 200  # Received outcomes are acknowledged with the next batch, or after this delay.
 ACK_BYTES = limits.MIB  # Outcomes are acknowledged immediately once this many bytes are unacknowledged.
 CLOSE_S = 5.0  # How long `close` waits for the cluster's confirmation.
-GRACE_S = 600.0  # By default, an unnamed job ends when its caller has been silent for this long.
 GRACE_MIN_S = 5.0
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
 # While another caller holds a named job, this one asks again after HELD_RETRY_S. It gives up once the other has sent
@@ -61,7 +60,7 @@ HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an id
 HELD_RETRY_S, HELD_MS = 0.1, 2_000
 COUNTS_MS = 150  # The shortest interval between two messages that carry the counts of the calls.
 
-__all__ = ["GRACE_MIN_S", "GRACE_S", "CallerJob", "End"]
+__all__ = ["GRACE_MIN_S", "CallerJob", "End"]
 
 
 class CallerJob:
@@ -115,7 +114,7 @@ class CallerJob:
         name: str = "",
         program: bytes = b"",
         *,
-        grace_s: float = GRACE_S,
+        grace_s: float = limits.GRACE_S,
         outlasts_close: bool = False,
     ) -> CallerJob:
         """Start a job, or take over the job that runs under `name`. Its ended calls are then reported again.

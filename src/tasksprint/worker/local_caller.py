@@ -12,7 +12,6 @@ import sys
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.inheritance import DESCRIPTORS
-from tasksprint.worker import log_records
 
 STARTED, CANCELLED = b"s", b"c"
 # The length of the identifying name at the start of the gate file, which records whether each call was started or
@@ -91,4 +90,6 @@ class LocalCaller:
         sys.stdout = sys.__stdout__
 
     def send_record(self, logger: Any, record: Any) -> None:
+        from tasksprint.worker import log_records
+
         os.write(self._descriptors.log, log_records.encode(logger, record, RECORD_BYTES))

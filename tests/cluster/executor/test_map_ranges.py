@@ -23,7 +23,6 @@ from tests.compat.releases import PREVIOUS, Installation, checkout
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
-from tasksprint.executor import executor as executor_module
 from tasksprint.executor.map import map_iterator, range_calls, range_sizes
 from tasksprint.executor.outcomes import CallFailed
 
@@ -413,7 +412,9 @@ def test_progress_counts_items(local, ranges, monkeypatch, chunksize):
         around = iter
 
     bar, totals = Bar(), []
-    monkeypatch.setattr(executor_module, "bar_for", lambda _name, total, _wanted: totals.append(total) or bar)
+    monkeypatch.setattr(
+        "tasksprint.executor.map.progress.bar_for", lambda _name, total, _wanted: totals.append(total) or bar
+    )
     assert list(local.map(abs, range(500), chunksize=chunksize)) == list(range(500))
     wait_until(lambda: bar.done >= 500, "the bar is full")
     assert (bar.done, totals) == (500, [500])

@@ -28,7 +28,7 @@ from pathlib import Path
 from tests.mirror.harness import warm_interpreter
 
 from tasksprint.limits import CLOCK_STEP_S
-from tasksprint.programs.child import clean_environment
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.sdk import inheritance
 
 CLUSTER_FEATURES = re.compile(rb"\.(actor|mapreduce|options|stream)\(")

@@ -16,7 +16,7 @@ from pathlib import Path
 from tasksprint.basics import codec
 from tasksprint.executor.runtime import backends
 from tasksprint.limits import LINE_BYTES
-from tasksprint.programs.child import clean_environment
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.sdk import inheritance
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError

@@ -28,7 +28,7 @@ DESCRIPTORS_MAX = 16
 # An interpreter reads variables with these prefixes when it starts, so a fork cannot change them.
 STARTUP_VARIABLES = ("PYTHON", "LANG", "LC_", "LD_", "TZ", "COVERAGE_")
 PRELOADED = {
-    "script": ["tasksprint.executor.executor", "tasksprint.executor.pool.pool", "tasksprint.mirror.sender"],
+    "script": ["tasksprint.executor.opening", "tasksprint.executor.pool.pool", "tasksprint.mirror.sender"],
     "node": ["tasksprint.sdk.node_loop", "tasksprint.worker.node", "tasksprint.mirror.receiver"],
 }
 

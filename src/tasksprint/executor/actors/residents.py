@@ -31,7 +31,7 @@ from tasksprint.executor.runtime.lease_links import LeaseLinks
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.stored_data import StoredData
-from tasksprint.submitter.caller_job import GRACE_S
+from tasksprint.limits import GRACE_S
 from tasksprint.view import vocabulary
 from tasksprint.view.operations import StartTask
 

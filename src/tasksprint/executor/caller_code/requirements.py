@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tasksprint.executor.caller_code import archives
-from tasksprint.executor.settings import DefaultRequirements
+from tasksprint.executor.defaults import DefaultRequirements
 from tasksprint.limits import MIB
 from tasksprint.worker.packages.plan import Plan, SentFile
 

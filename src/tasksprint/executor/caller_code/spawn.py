@@ -17,7 +17,8 @@ from tasksprint.executor.caller_code.imported_code import code_of_file, file_of,
 from tasksprint.executor.caller_code.sender import Checked, ContextPart, GlobalsTable, installing_source
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Arrays, Pickled, Pickler, pickled
-from tasksprint.worker.caller_code.spawn import UNGUARDED, SpawnedScript, install
+from tasksprint.worker.caller_code.guard import UNGUARDED
+from tasksprint.worker.caller_code.spawn import SpawnedScript, install
 from tasksprint.worker.pickling import bytecode
 from tasksprint.worker.pickling.module_locations import SPAWNED, may_be_user_module
 

@@ -16,7 +16,7 @@ from fnmatch import translate
 from functools import cache
 from typing import NamedTuple
 
-from tasksprint.programs.child import MACHINE_VARIABLES
+from tasksprint.programs.inherited import MACHINE_VARIABLES
 from tasksprint.programs.site_variables import FOR_INSTALLER, NEVER_PASSED, OF_SESSION
 from tasksprint.sdk.inheritance import THREADS
 from tasksprint.worker.variables import checksum

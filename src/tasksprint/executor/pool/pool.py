@@ -22,7 +22,7 @@ from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
 from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, Killable, MapResult
 from tasksprint.executor.requests import name_of
-from tasksprint.worker.caller_code.spawn import refuse_during_import
+from tasksprint.worker.caller_code.guard import refuse_during_import
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
 from tasksprint.worker.pickling import bytecode, given, layout
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import shutil
 import sys
@@ -18,13 +17,13 @@ from msgspec import Struct
 from tasksprint.api.connect import ClusterAddress, connected
 from tasksprint.api.notebook import dashboard_command
 from tasksprint.basics.user_warnings import warn_user
+from tasksprint.executor.runtime.early_start import EarlyStart, daemon_variables
 from tasksprint.executor.runtime.kept_daemons import KeptDaemons, daemons_for
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
 from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.programs.temporary_files import temporary_folder
-from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import has_real_threads, new_background_loop
@@ -83,23 +82,29 @@ class LocalBackend:
 
     variables = None
 
-    def __init__(self, slots: int, coordinators: int, folder: Path | None, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        slots: int,
+        coordinators: int,
+        folder: Path | None,
+        environment: Mapping[str, str],
+        early: EarlyStart | None,
+    ) -> None:
         if warning := fallback_warning():
             warn_user(f"TaskSprint is {warning}")
         self.slots, self.coordinators, self.folder = slots, coordinators, folder
         self.is_temporary = folder is None
-        variables = {
-            **os.environ,  # Copy the environment now, because the cluster starts later in another thread.
-            **environment,
-            inheritance.ENVIRONMENT: "1",
-            inheritance.REPLACED: json.dumps({name: os.getenv(name) for name in environment}),
-            inheritance.OPTIONS: " ".join(inheritance.python_options()),
-        }
-        self._kept = daemons_for((slots, coordinators, variables)) if self.is_temporary and has_real_threads() else None
-        self.nodes = LocalNodes() if self._kept is None else self._kept.lend()
+        variables = daemon_variables(environment)  # Copy them now, because the cluster starts later in another thread.
+        self._standbys = None if early is None else early.standbys
+        nodes = None if early is None else early.nodes
+        is_kept = self.is_temporary and has_real_threads()
+        self._kept = daemons_for((slots, coordinators, variables), nodes) if is_kept else None
+        self.nodes = (nodes or LocalNodes()) if self._kept is None else self._kept.lend()
+        if early is not None:
+            early.is_adopted = True
         self._environment = {
             **variables,
-            inheritance.DESCRIPTORS: ",".join(map(str, (self._kept or self).nodes.descriptors)),
+            **(self._kept or self).nodes.variables,
             # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.
             given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
@@ -116,6 +121,7 @@ class LocalBackend:
             data_dir=self.folder,
             in_memory=True,
             forked_node=CALLS_NODE,
+            standbys=self._standbys,
             environment=self._environment,
         )
 

@@ -36,9 +36,9 @@ _unused: set[KeptDaemons] = set()  # Those that are idle or stopping.
 class KeptDaemons:
     """A local cluster that one Executor uses at a time. The coroutines run on that Executor's loop."""
 
-    def __init__(self, circumstances: object) -> None:
+    def __init__(self, circumstances: object, nodes: LocalNodes) -> None:
         self.circumstances = circumstances
-        self.nodes = LocalNodes()  # The descriptors that the daemons inherit. Each Executor gets copies.
+        self.nodes = nodes  # The descriptors that the daemons inherit. Each Executor gets copies.
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop
         self._cluster: LocalCluster
@@ -159,15 +159,18 @@ class KeptDaemons:
                 _stop_idle()
 
 
-def daemons_for(arguments: object) -> KeptDaemons:
-    """Return the idle daemons if they were started with these arguments, or else new ones that are not running yet."""
+def daemons_for(arguments: object, nodes: LocalNodes | None) -> KeptDaemons:
+    """Return the idle daemons if they were started with these arguments, or else new ones that are not running yet.
+
+    `nodes` are the channels for new daemons, if the script has opened them already.
+    """
     circumstances = arguments, _inherited()
     with _lock:
-        if _idle and _idle[0].circumstances == circumstances and _idle[0].is_sound:
+        if nodes is None and _idle and _idle[0].circumstances == circumstances and _idle[0].is_sound:
             _unused.discard(_idle[0])
             return _idle.pop()
         _stop_idle()
-    return KeptDaemons(circumstances)
+    return KeptDaemons(circumstances, nodes or LocalNodes())
 
 
 def _inherited() -> object:

@@ -1,11 +1,10 @@
 """The script's end of the files and sockets that it shares with the nodes of a local cluster.
 
-`worker.local_caller` is the nodes' end.
+`worker.local_caller` is the nodes' end. Both must stay quick to import, for `early_start`.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import fcntl
@@ -15,12 +14,17 @@ import socket
 import sys
 import tempfile
 from collections.abc import Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from tasksprint.basics.standard_streams import reserve_descriptors
-from tasksprint.executor.runtime.log_records import RecordHandlers
+from tasksprint.sdk.inheritance import DESCRIPTORS
 from tasksprint.worker import local_caller
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+
+if TYPE_CHECKING:
+    from tasksprint.executor.runtime.log_records import RecordHandlers
 
 POLL_S = 0.002
 
@@ -34,8 +38,7 @@ class LocalNodes:
 
     def __init__(self) -> None:
         reserve_descriptors()
-        self._handlers = RecordHandlers()
-        self._on_close: Callable[[], None] = lambda: None
+        self.on_close: Callable[[], None] = lambda: None
         self.gate_name = secrets.token_hex(NAME_BYTES // 2)
         self.records, sender = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.records.setblocking(False)
@@ -47,10 +50,21 @@ class LocalNodes:
             streams = 1 if sys.__stdout__ else null.fileno(), 2 if sys.__stderr__ else null.fileno()
             self.descriptors = Descriptors(*map(os.dup, (*streams, sender.fileno(), gate.fileno())))
 
+    @cached_property
+    def _handlers(self) -> RecordHandlers:
+        from tasksprint.executor.runtime.log_records import RecordHandlers
+
+        return RecordHandlers()
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variable with which a process passes the descriptors on."""
+        return {DESCRIPTORS: ",".join(map(str, self.descriptors))}
+
     def renewed(self, on_close: Callable[[], None]) -> LocalNodes:
         """Return copies of the descriptors for another job of the same daemons, with an empty gate."""
         new = copy.copy(self)
-        new._on_close, new.gate_name = on_close, secrets.token_hex(NAME_BYTES // 2)
+        new.on_close, new.gate_name = on_close, secrets.token_hex(NAME_BYTES // 2)
         new.records, new.descriptors = self.records.dup(), Descriptors(*map(os.dup, self.descriptors))
         os.ftruncate(new.descriptors.gate, 0)
         os.pwrite(new.descriptors.gate, new.gate_name.encode(), 0)
@@ -74,6 +88,8 @@ class LocalNodes:
 
         Return whether they exited. The wait has a limit unless `is_patient` says otherwise.
         """
+        import asyncio
+
         clock = asyncio.get_running_loop().time
         limit_s = clock() + EXIT_MS / 1000
         while not self._try_lock() and (is_patient() or clock() < limit_s):  # noqa: ASYNC110  (a lock has no event)
@@ -92,4 +108,4 @@ class LocalNodes:
         self.records.close()
         for descriptor in self.descriptors:
             os.close(descriptor)
-        self._on_close()
+        self.on_close()

@@ -7,7 +7,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any
 
 from tasksprint.executor.runtime.backends import NODE as NODE_COMMAND
-from tasksprint.programs.child import clean_environment
+from tasksprint.programs.inherited import clean_environment
 from tasksprint.sim.executors.guests import NODE, Guests
 from tasksprint.sim.lockstep.guest_process import GuestProcess
 from tasksprint.sim.lockstep.messages import Launch, Request

@@ -19,7 +19,7 @@ from typing import Any
 
 import tasksprint
 from tasksprint.api.connect import ClusterAddress
-from tasksprint.executor import executor
+from tasksprint.executor import executor, opening
 from tasksprint.executor.caller_code import variables
 from tasksprint.executor.caller_code.context import Contexts
 from tasksprint.executor.runtime import log_records, output_display
@@ -144,10 +144,10 @@ def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
             self, _AsLocal(owner) if owner._job.backend.replaces_local else owner, *rest
         )
 
-    patch.set(executor, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
-    patch.set(executor, "RemoteBackend", lambda *_: SimulatedBackend(setup, replaces_local=False))
-    patch.set(executor, "resolve_address", lambda *_: ClusterAddress((), "simulated", Path()))
-    patch.wrap(executor, "ExecutorSettings", limited)
+    patch.set(opening, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
+    patch.set(opening, "RemoteBackend", lambda *_: SimulatedBackend(setup, replaces_local=False))
+    patch.set(opening, "resolve_address", lambda *_: ClusterAddress((), "simulated", Path()))
+    patch.wrap(opening, "ExecutorSettings", limited)
     patch.wrap(Contexts, "__init__", as_asked)
     patch.set(executor.Executor, "mapreduce", _refuse("MapReduce"))
     vars(tasksprint)["Cluster"] = _refuse("tasksprint.Cluster")  # It would start or reach a real cluster.

@@ -63,5 +63,5 @@ def provide(plan: Plan, home: Path, job_folder: Path, read_part: provision.ReadP
 
 def provide_for_job(fields: Mapping[str, Any]) -> None:
     """Provide the packages of a MapReduce job, whose file has the whole plan."""
-    if "tasksprint.executor.executor" not in sys.modules:  # The script loads the file too, to check it.
+    if "tasksprint.executor.opening" not in sys.modules:  # The script loads the file too, to check it.
         provide(of_fields(**fields), user_folder(os.environ), Path.cwd(), bytes).pass_on()

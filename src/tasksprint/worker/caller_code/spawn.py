@@ -14,19 +14,14 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk import seeding
-from tasksprint.worker.caller_code import user_code
+from tasksprint.worker.caller_code import guard, user_code
 from tasksprint.worker.caller_code.main import install_main, name_in
 from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, SPAWNED
 
-UNGUARDED = (
-    'with state="spawn", each worker imports the script, which would create the Executor or Pool again: '
-    'put the code that uses it under `if __name__ == "__main__":`'
-)
 _NOT_IMPORTED = (
     'With state="spawn", calls see only what an import of the script defines. Move the definition out of '
     '`if __name__ == "__main__":`, pass the value as an argument, or set it in the initializer.\n'
 )
-_is_importing = False
 
 
 class SpawnedScript(NamedTuple):
@@ -58,12 +53,11 @@ class ImportedMain:
         pass
 
     def run(self, code: bytes) -> None:
-        global _is_importing
-        self.module.__name__, _is_importing = SPAWNED, True
+        self.module.__name__, guard.is_importing = SPAWNED, True
         try:
             exec(marshal.loads(code) if code else "", vars(self.module))
         finally:
-            _is_importing = False
+            guard.is_importing = False
 
 
 class SpawnReceiver:
@@ -105,12 +99,6 @@ class SpawnReceiver:
         is_of_script = type(error) is AttributeError and any(repr(name) in str(error) for name in SCRIPT_NAMES)
         is_missing = type(error) is NameError or is_of_script
         return _NOT_IMPORTED if is_missing and self._code else ""
-
-
-def refuse_during_import() -> None:
-    """Raise RuntimeError if the script's import is running, in which case it lacks a guard."""
-    if _is_importing:
-        raise RuntimeError(UNGUARDED)
 
 
 def install(

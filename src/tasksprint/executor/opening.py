@@ -1,0 +1,110 @@
+"""Checks the arguments of a new Executor, and creates its backend, its session and the parts that submit to it."""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tasksprint.api.connect import resolve_address
+from tasksprint.executor import script_exit
+from tasksprint.executor.actors.creation import Actors
+from tasksprint.executor.caller_code import main_module
+from tasksprint.executor.caller_code.context import Preparation
+from tasksprint.executor.caller_code.requirements import ENVIRONMENT, Requirements
+from tasksprint.executor.defaults import DefaultGrace, DefaultRequirements, DefaultSeed
+from tasksprint.executor.files.arguments import Lists
+from tasksprint.executor.requests import Requests
+from tasksprint.executor.resume.resumer import Resumer
+from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
+from tasksprint.executor.runtime.early_start import EarlyStart
+from tasksprint.executor.seeds import ScriptSeeds
+from tasksprint.executor.session import Session
+from tasksprint.executor.settings import ExecutorSettings, check_name, check_place
+from tasksprint.executor.submission import Submission
+from tasksprint.programs.cores import available_cores
+
+if TYPE_CHECKING:
+    from tasksprint.api.cluster import Cluster
+
+AnyPath = str | os.PathLike[str]
+
+
+def open_executor(
+    address: str | Cluster | None,
+    early: EarlyStart | None,
+    *,
+    name: str,
+    resume: AnyPath | None,
+    max_workers: int | None,
+    seed: int | None,
+    initializer: Callable[..., object] | None,
+    initargs: tuple[Any, ...],
+    max_tasks_per_child: int | None,
+    environment: Mapping[str, str] | None,
+    requirements: AnyPath | Sequence[AnyPath],
+    files: Sequence[AnyPath] | None,
+    outputs: Sequence[AnyPath] | None,
+    state: str,
+    grace_s: float,
+    coordinators: int,
+    folder: AnyPath | None,
+    cluster: str | None,
+    secret_file: AnyPath | None,
+) -> tuple[Submission, Actors, Preparation]:
+    """Start the session. `Executor` documents the arguments and the exceptions."""
+    check_place(address, cluster=cluster, secret_file=secret_file, coordinators=coordinators, folder=folder)
+    main_module.redirect()
+    preparation = Preparation(environment, Requirements(requirements), max_tasks_per_child, state)
+    preparation.seeds = ScriptSeeds() if isinstance(seed, DefaultSeed) else None
+    chosen_seed = None if seed is None or isinstance(seed, DefaultSeed) else int(seed)
+    if seed is None:
+        if name:
+            raise ValueError("seed=None cannot be used with a name, because a later script must use the same seed")
+        seed = secrets.randbits(63)
+    check_name(name, address, folder)
+    paths: dict[str, Any] = {"lists": Lists.checked(files, outputs), "is_on_this_machine": address is None}
+    variables = ascii(sorted(preparation.environment.items())).encode()
+    setup = initializer, initargs, variables, chosen_seed
+    resumer = None if resume is None else Resumer(resume, setup, follows_seeds=preparation.seeds is not None)
+    if address is None:
+        workers = max_workers or available_cores()
+        settings = ExecutorSettings(name, seed, workers=workers, grace_s=math.inf, **paths)
+        kept = None if folder is None else Path(folder).absolute()
+        backend: Backend = LocalBackend(workers, coordinators, kept, preparation.environment, early)
+    else:
+        workers = max_workers or 0
+        resolved = resolve_address(address, cluster, secret_file)
+        if isinstance(requirements, DefaultRequirements) and resolved.has_scripts_packages:
+            preparation.requirements = Requirements(ENVIRONMENT)
+        backend = RemoteBackend(resolved)
+        settings = ExecutorSettings(
+            name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
+            outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,
+        )  # fmt: skip
+    session = Session(backend, settings)
+    if resumer is not None:
+        resumer.attach(session)
+    session.start()
+    script_exit.sessions.add(session)
+    if address is not None and session.job.is_own:
+        resolved.users[session] = script_exit.close_early
+    try:
+        if address is not None or name:
+            session.opened.result()  # Report connection problems now instead of at the first call.
+        requests = Requests(session.data, preparation, session.data.spool, session.directory)
+        # `map` cannot run many calls in one task for a named Executor, which needs one task for each future, nor
+        # with `max_tasks_per_child`, because a worker counts tasks and not calls.
+        sends_ranges = not name and max_tasks_per_child is None
+        submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
+        submission.resumer = resumer
+        actors = Actors(session.residents, requests)
+        if initializer is not None:
+            requests.initialize_with(initializer, initargs)
+    except BaseException:
+        session.close(wait=True, at_once=True)
+        raise
+    return submission, actors, preparation

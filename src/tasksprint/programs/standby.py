@@ -1,0 +1,131 @@
+"""*Standbys*: the processes of a coordinator and a client, which import their modules before their arguments are known.
+
+The client's process imports what both need, and then forks the coordinator's, which the script adopts. Each then reads
+one line of JSON from its standard input, with its arguments, its working directory and further variables. If that input
+ends first, it exits. If anything goes wrong, the daemon starts as a new interpreter.
+
+Only Linux lets a process adopt another. This module must stay quick to import.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from io import FileIO
+
+from tasksprint.programs import fork_server, forks
+from tasksprint.programs.fork_server import ForkedProcess
+from tasksprint.programs.inherited import clean_environment, no_core_dumps
+from tasksprint.sdk import inheritance
+
+OPTION = "--standby="  # The descriptors of the coordinator's standard streams follow.
+FOLDER = "/dev"  # Python imports from the working directory, and this one has no modules.
+ROOM_BYTES = 400  # The process list can show later arguments only in the place of the first ones.
+ANSWER_S = 30.0
+
+Process = subprocess.Popen[bytes] | ForkedProcess
+
+
+class Standbys:
+    """The script's end. `stop` must be called in the end."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._command = [*inheritance.python(), "-m", "tasksprint"]
+        self._variables = clean_environment(environment)
+        self._waiting: dict[str, Process] = {}
+        self._adoption = ExitStack()
+        with suppress(OSError), ExitStack() as ours, ExitStack() as theirs, no_core_dumps(), forks.postponed:
+            self._link, stdin = socket.socketpair()
+            ours.enter_context(self._link)
+            streams = [theirs.enter_context(stdin).fileno()]
+            self._outputs = list[FileIO]()
+            for reading, writing in (os.pipe() for _ in range(2)):
+                self._outputs.append(ours.enter_context(FileIO(reading)))
+                streams.append(theirs.enter_context(FileIO(writing, "w")).fileno())
+            ours.enter_context(fork_server.adopting_orphans())
+            self._waiting["client"] = subprocess.Popen(
+                [*self._command, "client", "--owned", " " * ROOM_BYTES, OPTION + ",".join(map(str, streams))],
+                cwd=FOLDER,
+                env=self._variables,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                bufsize=0,
+                start_new_session=True,
+                pass_fds=[*streams, *inheritance.descriptors(self._variables)],
+            )
+            self._adoption = ours.pop_all()
+
+    def take(self, command: Sequence[str], folder: str, variables: Mapping[str, str]) -> Process | None:
+        """Make a standby run this command, and return it. Return None unless one has started as a new process would."""
+        self._adopt()
+        program, words = command[: len(self._command)], command[len(self._command) :]
+        if (process := self._waiting.pop(words[0], None)) is None:
+            return None
+        needed = {inheritance.FORKED_MODULE: self._variables[inheritance.FORKED_MODULE]} if words[0] != "client" else {}
+        if program == self._command and self._variables.items() <= {**needed, **variables}.items():
+            further = {name: value for name, value in variables.items() if name not in self._variables}
+            line = json.dumps([words, folder, further]).encode() + b"\n"
+            assert process.stdin is not None
+            with suppress(OSError):
+                if process.stdin.write(line) == len(line):
+                    return process
+        _end(process)
+        return None
+
+    def stop(self) -> None:
+        """End the processes that have not been taken."""
+        self._adopt()
+        while self._waiting:
+            _end(self._waiting.popitem()[1])
+
+    def _adopt(self) -> None:
+        """Wait until the coordinator's process is a child of this one, or will not exist."""
+        with self._adoption, suppress(OSError):
+            if "client" in self._waiting and self._link.fileno() >= 0:
+                self._link.settimeout(ANSWER_S)
+                if pid := fork_server.forked_pid(self._link):
+                    self._link.setblocking(True)
+                    outputs = (FileIO(os.dup(each.fileno())) for each in self._outputs)
+                    self._waiting["coordinator"] = ForkedProcess(pid, FileIO(self._link.detach(), "w"), *outputs)
+
+
+def _end(process: Process) -> None:
+    os.kill(process.pid, signal.SIGKILL)
+    process.wait()
+    for stream in filter(None, (process.stdin, process.stdout, process.stderr)):
+        stream.close()
+
+
+# --- In the standbys ---
+
+
+def fork_coordinator() -> bool:
+    """Return whether this is the coordinator's process."""
+    from tasksprint.sdk import forking
+
+    streams = [*map(int, sys.argv[-1].removeprefix(OPTION).split(","))]
+    link = socket.socket(fileno=streams[0])
+    is_coordinator = len(os.listdir("/proc/self/task")) == 1 and forking.fork_orphan(link)
+    link.detach()
+    for number, each in enumerate(streams):
+        if is_coordinator:
+            os.dup2(each, number)
+        os.close(each)
+    if is_coordinator:
+        fork_server.disown()
+    return is_coordinator
+
+
+def await_arguments() -> None:
+    if not (line := sys.stdin.buffer.readline()).endswith(b"\n"):
+        sys.exit()
+    sys.argv[1:], folder, further = json.loads(line)
+    os.chdir(folder)
+    os.environ.update(further)

@@ -1,0 +1,82 @@
+"""Tests of the first local cluster of a script, whose daemons start before the Executor's parts are imported."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has standbys")
+
+PRELUDE = """
+import ctypes, json, os, sys, psutil
+from tasksprint import Executor
+
+def daemons():
+    found = {each.cmdline()[each.cmdline().index("tasksprint") + 1]: each for each in children()}
+    return dict(sorted(found.items()))
+
+def children():
+    return [each for each in psutil.Process().children() if "tasksprint-keeper" not in each.cmdline()]
+
+def are_standbys():
+    return {name: each.cmdline()[-1] == "" for name, each in daemons().items()}
+
+def adopts_orphans():
+    ctypes.CDLL(None).prctl(37, ctypes.byref(flag := ctypes.c_int()), 0, 0, 0)
+    return flag.value
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(text, **variables):
+        (tmp_path / "main.py").write_text(PRELUDE + text)
+        command = [sys.executable, "-W", "error", "main.py"]
+        done = subprocess.run(command, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True)
+        assert (done.returncode, done.stderr) == (0, "")
+        return json.loads(done.stdout)
+
+    return run
+
+
+def test_importing_the_class_imports_no_session_and_starts_nothing(run):
+    text = "print(json.dumps([[*{'asyncio', 'cloudpickle', 'msgspec'} & {*sys.modules}], len(children())]))"
+    assert run(text) == [[], 0]
+
+
+def test_the_standbys_become_daemons_that_are_restarted_like_others(run, tmp_path):
+    (tmp_path / "click.py").write_text("raise SystemExit('a daemon has imported a module of the user')")
+    before, folders, after, adopts, result = run("""
+with Executor(1) as executor:
+    executor.submit(int).result()
+    before, folders = are_standbys(), [os.path.exists(f"{each.cwd()}/cluster.json") for each in children()]
+    daemons()["coordinator"].kill()
+    result = executor.submit(abs, -3).result()
+    print(json.dumps([before, folders, are_standbys(), adopts_orphans(), result]))
+""")
+    assert (before, folders) == ({"client": True, "coordinator": True}, [True, True])
+    assert (after, adopts, result) == ({"client": True, "coordinator": False}, 0, 3)
+
+
+def test_wrong_arguments_leave_no_process(run):
+    assert run("""
+try:
+    Executor(state="neither")
+except ValueError:
+    print(json.dumps([len(children()), adopts_orphans()]))
+""") == [0, 0]
+
+
+def test_a_standby_with_outdated_variables_is_replaced(run):
+    assert run("""
+class Changes:
+    def find_spec(name, *_):
+        if name == "tasksprint.executor.opening":
+            os.environ["GREETING"] = "later"
+
+sys.meta_path.insert(0, Changes)
+with Executor(1) as executor:
+    print(json.dumps([executor.submit(os.getenv, "GREETING").result(), are_standbys(), len(children())]))
+""", GREETING="earlier") == ["later", {"client": False, "coordinator": False}, 2]  # fmt: skip
