@@ -58,6 +58,8 @@ def _close_all() -> None:
             session.close(wait=False, at_once=True, waits_for_threads=not _is_interrupted and session.delays_exit)
         for session in closing:
             session.thread.join(None if session.delays_exit and not _is_interrupted else INTERRUPTED_S)
+        if (kept := sys.modules.get("tasksprint.executor.runtime.kept_daemons")) is not None:
+            kept.stop_unused()
     unread = [each.take() for each in list(unread_failures.unreported)]
     if not hasattr(sys, "last_value") and (error := next(filter(None, unread), None)) is not None:
         traceback.print_exception(error)

@@ -5,13 +5,14 @@ import os
 import subprocess
 import sys
 
+import psutil
 import pytest
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has standbys")
 
 PRELUDE = """
 import ctypes, json, os, sys, psutil
-from tasksprint import Executor
+from tasksprint import Executor, Pool
 
 def daemons():
     found = {each.cmdline()[each.cmdline().index("tasksprint") + 1]: each for each in children()}
@@ -41,7 +42,7 @@ def run(tmp_path):
     return run
 
 
-def test_importing_the_class_imports_no_session_and_starts_nothing(run):
+def test_importing_the_classes_imports_no_session_and_starts_nothing(run):
     text = "print(json.dumps([[*{'asyncio', 'cloudpickle', 'msgspec'} & {*sys.modules}], len(children())]))"
     assert run(text) == [[], 0]
 
@@ -80,3 +81,12 @@ sys.meta_path.insert(0, Changes)
 with Executor(1) as executor:
     print(json.dumps([executor.submit(os.getenv, "GREETING").result(), are_standbys(), len(children())]))
 """, GREETING="earlier") == ["later", {"client": False, "coordinator": False}, 2]  # fmt: skip
+
+
+def test_the_daemons_of_an_open_executor_have_ended_when_the_script_has(run):
+    daemons, folder = run("""
+executor = Executor(1)
+executor.submit(int).result()
+print(json.dumps([[each.pid for each in children()], children()[0].cwd()]))
+""")
+    assert not any(map(psutil.pid_exists, daemons)) and not os.path.exists(folder)

@@ -10,11 +10,13 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import BrokenExecutor
 from queue import SimpleQueue
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from tasksprint.executor.executor import Executor, submission_of
-from tasksprint.executor.map.items import OnDone, Submitter
-from tasksprint.executor.pickling.pickles import Arrays
+
+if TYPE_CHECKING:
+    from tasksprint.executor.map.items import OnDone, Submitter
+    from tasksprint.executor.pickling.pickles import Arrays
 
 _logger = logging.getLogger("tasksprint.pool")
 

@@ -16,18 +16,15 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from types import FunctionType, MappingProxyType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
-from tasksprint.api.connect import OpenCluster
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.pool.dispatcher import Dispatcher
-from tasksprint.executor.pool.iterators import ResultIterator
-from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, Killable, MapResult
-from tasksprint.executor.requests import name_of
 from tasksprint.worker.caller_code.guard import refuse_during_import
-from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
-from tasksprint.worker.pickling import bytecode, given, layout
+from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
+    from tasksprint.executor.pool.iterators import ResultIterator
+    from tasksprint.executor.pool.results import AsyncResult, ErrorCallback
 
     _StandardPool = object  # The standard class's methods have other result types, which a type checker would reject.
 else:
@@ -82,14 +79,14 @@ class Pool(_StandardPool):
         address: str | Cluster | None = None,
         **settings: Any,
     ) -> None:
-        if isinstance(processes, str | OpenCluster):
+        if not isinstance(processes, int | None) and _is_address(processes):
             meant = repr(processes) if isinstance(processes, str) else "cluster"
             raise TypeError(f"processes must be an integer: to use a cluster, write Pool(address={meant})")
         if processes is not None and processes < 1:
             raise ValueError("Number of processes must be at least 1")
         if maxtasksperchild is not None and (not isinstance(maxtasksperchild, int) or maxtasksperchild < 1):
             raise ValueError("maxtasksperchild must be a positive int or None")
-        if address is not None and not isinstance(address, str | OpenCluster):
+        if address is not None and not _is_address(address):
             raise TypeError(f'address must be a string such as "host:port", or a Cluster, not {address!r}')
         if unknown := sorted(settings.keys() - EXECUTOR_SETTINGS):
             raise TypeError(f"Pool() got an unexpected keyword argument {unknown[0]!r}")
@@ -154,6 +151,10 @@ class Pool(_StandardPool):
         Raises:
             ValueError: The Pool is closed or terminated.
         """
+        from tasksprint.executor.pool.results import ApplyResult
+        from tasksprint.executor.requests import name_of
+        from tasksprint.worker.integrations.pool_functions import Plain
+
         self._check_running()
         result = ApplyResult(self._dispatcher, name_of(func), callback, error_callback)
         result.start(Plain(func, name_of(func)), args, kwds)
@@ -200,7 +201,7 @@ class Pool(_StandardPool):
         Raises:
             ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
         """
-        return self._map(Chunk, func, iterable, chunksize, callback, error_callback)
+        return self._map(func, iterable, chunksize, callback, error_callback, unpacks=False)
 
     def starmap(
         self, func: Callable[..., _T], iterable: Iterable[Iterable[Any]], chunksize: int | None = None
@@ -244,7 +245,7 @@ class Pool(_StandardPool):
         Raises:
             ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
         """
-        return self._map(StarChunk, func, iterable, chunksize, callback, error_callback)
+        return self._map(func, iterable, chunksize, callback, error_callback, unpacks=True)
 
     def imap(self, func: Callable[[_S], _T], iterable: Iterable[_S], chunksize: int = 1) -> ResultIterator[_T]:
         """Like `map`, but read the items in a background thread, and deliver each result when it is ready.
@@ -282,13 +283,18 @@ class Pool(_StandardPool):
 
     def _map(
         self,
-        kind: type[Plain],
         func: Callable[..., _T],
         iterable: Iterable[Any],
         chunksize: int | None,
         callback: Callable[[list[_T]], object] | None,
         error_callback: ErrorCallback | None,
+        *,
+        unpacks: bool,
     ) -> AsyncResult[list[_T]]:
+        from tasksprint.executor.pool.results import MapResult
+        from tasksprint.executor.requests import name_of
+        from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
+
         self._check_running()
         items: Any = iterable if isinstance(iterable, Sized) else list(iterable)
         name = name_of(func)
@@ -303,15 +309,19 @@ class Pool(_StandardPool):
             slots = max(self._processes, GROWING_SLOTS if may_grow else 1)
             chunksize = math.ceil(len(items) / (CHUNKS_PER_SLOT * slots))
         _check_chunksize(chunksize)
-        if chunksize == 1 and kind is Chunk:  # Items and results that are not in a list are cheaper to send.
+        if chunksize == 1 and not unpacks:  # Items and results that are not in a list are cheaper to send.
             result.start(Plain(func, name), items, are_chunks=False)
         else:
-            result.start(kind(func, name), _chunks(items, chunksize), are_chunks=True)
+            result.start((StarChunk if unpacks else Chunk)(func, name), _chunks(items, chunksize), are_chunks=True)
         return result
 
     def _imap(
         self, func: Callable[..., _T], iterable: Iterable[Any], chunksize: int, *, is_ordered: bool
     ) -> ResultIterator[_T]:
+        from tasksprint.executor.pool.iterators import ResultIterator
+        from tasksprint.executor.requests import name_of
+        from tasksprint.worker.integrations.pool_functions import Chunk, Plain
+
         self._check_running()
         _check_chunksize(chunksize)
         count = len(iterable) if isinstance(iterable, Sized) else None
@@ -395,8 +405,16 @@ class Pool(_StandardPool):
             raise ValueError("Pool not running")
 
 
+def _is_address(value: object) -> bool:
+    from tasksprint.api.connect import OpenCluster
+
+    return isinstance(value, str | OpenCluster)
+
+
 def _may_serve_a_manager(initializer: Any, arguments: Iterable[Any]) -> bool:
     """Return whether an initializer has a loop, and a proxy among its arguments or globals."""
+    from tasksprint.worker.pickling import bytecode, layout
+
     if type(initializer) is not FunctionType or not bytecode.has_loop(initializer.__code__):
         return False
     values = [*arguments, *map(initializer.__globals__.get, bytecode.globals_used(initializer))]
@@ -404,6 +422,8 @@ def _may_serve_a_manager(initializer: Any, arguments: Iterable[Any]) -> bool:
 
 
 def _outcome(result: AsyncResult[_T]) -> _T:
+    from tasksprint.executor.pool.results import Killable
+
     return result.get_or_kill() if isinstance(result, Killable) else result.get()  # A subclass may return another type.
 
 

@@ -8,7 +8,6 @@ after IDLE_S without an Executor, before the script forks, and when it exits.
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
 import os
 import resource
@@ -210,7 +209,6 @@ def _stop_idle() -> None:
         _idle.pop().stop()
 
 
-@atexit.register
 def stop_unused() -> None:
     """Stop the daemons that no Executor uses, and wait until they and their thread have ended."""
     with _lock:
