@@ -22,6 +22,7 @@ from tasksprint.dashboard.losses import KEPT_S, Losses, RunningTask
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.transport import Identity
+from tasksprint.wire.fetch_messages import LogKind
 
 WINDOW_S = 120.0  # The number of seconds of past activity that are kept for the dashboard's timeline.
 # Because times are rounded, a task may appear to start up to this many seconds before the previous task ended. Such
@@ -233,7 +234,7 @@ class ActivityMonitor:
         }
         return {"now_s": time.time(), "machines": machines}
 
-    async def logs(self, job_id: str, what: str, limit: int) -> tuple[dict[str, bytes], list[str]]:
+    async def logs(self, job_id: str, what: LogKind, limit: int) -> tuple[dict[str, bytes], list[str]]:
         """Read one of the job's logs from at most `limit` clients. `what` selects the log, as in `wire.GetLog`.
 
         Return the logs by client id, and a list of the error messages of clients whose request failed. A client that

@@ -21,6 +21,7 @@ from tasksprint.replay.errors import ReplayError
 from tasksprint.storage import ended_jobs
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.wire import queries
+from tasksprint.wire.fetch_messages import LogKind
 from tasksprint.wire.task_log import JobLine, TaskLine, decode
 
 TIMED_FIELDS = frozenset({"short_s", "journal", "journals"})  # The arguments that make a task measure or limit time.
@@ -117,7 +118,7 @@ async def from_cluster(connection: Any, job_id: str) -> JobHistory:
     from tasksprint.submitter.errors import ClusterError
     from tasksprint.submitter.job_logs import kept
 
-    async def ask(address: str, what: str) -> bytes:
+    async def ask(address: str, what: LogKind) -> bytes:
         try:
             return await kept(connection, address, job_id, what)
         except ClusterError:

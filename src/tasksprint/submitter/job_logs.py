@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transfer.fetch import Fetcher, FetchFailed
@@ -41,10 +43,17 @@ class ClientLogReader:
     def __init__(self, identity: Identity) -> None:
         self._fetcher = Fetcher(identity)
 
-    async def read(self, address: str, job_id: str, what: str, offset: int = 0) -> bytes:
+    async def read(self, address: str, job_id: str, what: wire.LogKind, offset: int = 0) -> bytes:
         """Return a log, selected by the fields of `wire.GetLog`. Raises ClusterError if the client does not answer."""
+        return await self._ask(address, lambda request: wire.GetLog(request, job_id, offset, what))
+
+    async def take_output(self, address: str, job_id: str, received: int) -> bytes:
+        """Return the reply to `wire.TakeOutput`. Raises ClusterError if the client does not answer."""
+        return await self._ask(address, lambda request: wire.TakeOutput(request, job_id, received))
+
+    async def _ask(self, address: str, make: Callable[[int], wire.LogRequest]) -> bytes:
         try:
-            piece = await self._fetcher.get(address, lambda request: wire.GetLog(request, job_id, offset, what))
+            piece = await self._fetcher.get(address, make)
         except FetchFailed as failed:
             raise (UnknownToClient if failed.kind == "unknown" else ClusterError)(str(failed)) from None
         return piece.value or b""
@@ -53,7 +62,7 @@ class ClientLogReader:
         self._fetcher.close()
 
 
-async def kept(connection: ClusterConnection, address: str, job_id: str, what: str, offset: int = 0) -> bytes:
+async def kept(connection: ClusterConnection, address: str, job_id: str, what: wire.LogKind, offset: int = 0) -> bytes:
     """Read one log from a client over a new connection, as `ClientLogReader.read` does."""
     reader = ClientLogReader(connection.identity)
     try:

@@ -46,7 +46,7 @@ NOTHING = Piece(0, b"", True)
 
 _NO_PERMITS: Mapping[str, bytes] = {}
 
-Request = wire.Fetch | wire.GetLog
+Request = wire.Fetch | wire.LogRequest
 
 
 class FetchRequest(Struct):

@@ -1,7 +1,7 @@
 """The format in which a client passes what an Executor's calls have printed and logged on to their script.
 
-It is the reply to a `GetLog` request whose field `what` is WHAT. A client hands out one chunk at a time, and keeps it
-until a request has that chunk's number as its offset. A lost reply therefore neither loses nor repeats anything.
+It is the reply to `TakeOutput`. A client hands out one chunk at a time, and keeps it until a request acknowledges it. A
+lost reply therefore neither loses nor repeats anything.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-WHAT = "output"
 STDOUT, STDERR, RECORD = 1, 2, 3
 # If a task asks for this key, the values of its `Done` report have it if the task has left output for the script.
 PRINTED = "printed"

@@ -1,6 +1,6 @@
 """Messages with which clients, commands and Executors fetch pieces of results from each other."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -70,28 +70,48 @@ class StopFetch(WireMessage, tag="stop_fetch", frozen=True, gc=False):
     request: int
 
 
-class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
-    """Requests a client's records of a job. The reply is PieceData and PieceChunks.
+LogKind = Literal["", "tasks", "times", "program", "reports", "recent", "said"]
 
-    `what` selects the data:
+
+class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
+    """Reads one of a client's records of a job, and changes nothing. The reply is PieceData and PieceChunks.
+
+    `what` is a `LogKind`. Any other, as from another release, gets an empty reply.
 
     - "": everything that the job's nodes have printed.
     - "tasks": the task log (`wire.task_log`).
     - "times": the task timings (`wire.task_times`).
     - "program": the job's packed program files.
-    - "output": what the calls of a running Executor have printed and logged (`wire.call_output`).
-    - "said": the recent output of a running job's nodes (`wire.node_output`). Legacy: for scripts of 0.6.
     - "reports": the values that a running job's calls have reported (`wire.call_reports`).
     - "recent": the activity of the nodes of all jobs since `offset`, which is then a Unix time in milliseconds
       (`client.logs.recent_activity`).
-    - "letters" and "answers": the client writes `files`. For the first, it then waits for letters (`wire.letters`).
+    - "said": the recent output of a running job's nodes (`wire.node_output`). Legacy: for scripts of 0.6.
     """
 
     request: int
     job_id: Text
     offset: Count
     what: Text = ""
-    files: tuple[tuple[Text, bytes | None], ...] = ()  # A name with its content, or with None to remove that file.
+
+
+class TakeOutput(WireMessage, tag="take_output", frozen=True, gc=False):
+    """Acknowledges a chunk of what an Executor's calls have printed, and requests the next (`wire.call_output`)."""
+
+    request: int
+    job_id: Text
+    received: Count  # The number of the latest chunk that the script has.
+
+
+class ExchangeLetters(WireMessage, tag="exchange_letters", frozen=True, gc=False):
+    """Has a client write the script's answers to the letters of running calls (`wire.letters`)."""
+
+    request: int
+    job_id: Text
+    files: tuple[tuple[Text, bytes | None], ...]  # A name with its content, or with None to remove that file.
+    collects: bool  # Whether the client then waits for letters, and replies with them.
+
+
+LogRequest = GetLog | TakeOutput | ExchangeLetters  # Each is answered like a `Fetch`.
 
 
 class Offer(WireMessage, tag="offer", frozen=True, gc=False):

@@ -1,6 +1,6 @@
 """The format in which a client sends the letters of running calls to their script.
 
-`worker.letters.mailbox` describes the exchange. The reply answers a `GetLog` whose field `what` is COLLECT or DELIVER.
+`worker.letters.mailbox` describes the exchange. This is the reply to `ExchangeLetters`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from tasksprint.limits import CHUNK_BYTES
 
-COLLECT, DELIVER = "letters", "answers"
 HOLD_S = 1.0  # How long a client waits for letters before it replies without any.
 DIRECT_BYTES = CHUNK_BYTES  # The most that one request or reply carries. Larger files travel in a task.
 

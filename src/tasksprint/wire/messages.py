@@ -18,10 +18,13 @@ from tasksprint.view.operations import AnyReport, Held, JobSpec, Running
 from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import queries
 from tasksprint.wire.fetch_messages import Announcement as Announcement
+from tasksprint.wire.fetch_messages import ExchangeLetters as ExchangeLetters
 from tasksprint.wire.fetch_messages import Fetch as Fetch
 from tasksprint.wire.fetch_messages import Fetches as Fetches
 from tasksprint.wire.fetch_messages import GetLog as GetLog
 from tasksprint.wire.fetch_messages import Gone as Gone
+from tasksprint.wire.fetch_messages import LogKind as LogKind
+from tasksprint.wire.fetch_messages import LogRequest as LogRequest
 from tasksprint.wire.fetch_messages import Offer as Offer
 from tasksprint.wire.fetch_messages import Permit as Permit
 from tasksprint.wire.fetch_messages import PieceBatch as PieceBatch
@@ -31,6 +34,7 @@ from tasksprint.wire.fetch_messages import Ping as Ping
 from tasksprint.wire.fetch_messages import Pong as Pong
 from tasksprint.wire.fetch_messages import ShareFiles as ShareFiles
 from tasksprint.wire.fetch_messages import StopFetch as StopFetch
+from tasksprint.wire.fetch_messages import TakeOutput as TakeOutput
 from tasksprint.wire.leases import EndLease as EndLease
 from tasksprint.wire.leases import LeasedCall as LeasedCall
 from tasksprint.wire.membership import Admitted as Admitted
@@ -580,7 +584,7 @@ FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong | Announcement
 # The messages that a client which serves results may receive. They include replies, because after an Offer that client
 # fetches over the same connection.
 ToSupplier = (
-    Fetch | Fetches | StopFetch | ShareFiles | GetLog | LeasedCall | EndLease | Ping | Offer | Permit | FromSupplier
+    Fetch | Fetches | StopFetch | ShareFiles | LogRequest | LeasedCall | EndLease | Ping | Offer | Permit | FromSupplier
 )
 ToCaller = Fetch | StopFetch | Ping
 

@@ -99,3 +99,14 @@ def test_requests_are_not_read_from_a_peer_that_does_not_read_responses(play: Pl
         await server.close()
 
     play(scenario())
+
+
+@pytest.mark.parametrize("message", [wire.TakeOutput(1, "a" * 32, 0), wire.ExchangeLetters(1, "a" * 32, (), True)])
+def test_a_submitter_gets_neither_output_nor_letters_of_the_job_of_another_user(message):
+    sent, vera = [], Credential("test", SUBMITTER, "vera", "t1", b"", 0)
+    link = SimpleNamespace(bearer=vera, address="10.0.0.1:1", up=True, paused=False, send=sent.append)
+    core = SimpleNamespace(numbers={}, kept=SimpleNamespace(owners={message.job_id: "otto"}))
+    fetch_server = FetchServer(SimpleNamespace(identity=ME, core=core, now_ms=int, job_folder=None))
+    fetch_server.handlers.on_up(link)
+    fetch_server.handlers.on_messages(link, [wire.encode(message)])
+    assert "belongs to otto" in wire.decode_from_supplier(sent[-1]).reason

@@ -25,7 +25,7 @@ from tasksprint.client.logs.job_logs import JobLogs
 from tasksprint.storage.result_store import ResultStore
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link
-from tasksprint.wire import call_output, letters
+from tasksprint.wire import call_output
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER
 from tasksprint.wire.results import Piece, Result, piece_digest
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 TIMES = ("recent", "times")  # The values of `wire.GetLog.what` that request only task timings.
 LEASED = (wire.LeasedCall, wire.EndLease)
-OF_SUBMITTERS = (wire.GetLog, wire.Offer, *LEASED)
+OF_SUBMITTERS = (wire.LogRequest, wire.Offer, *LEASED)
 
 
 class FetchServerOwner(Protocol):
@@ -116,8 +116,12 @@ class FetchServer:
                     self._outgoing[link.data].shares_files = message.wanted and link.near
                 case wire.Ping():
                     link.send(wire.encode(wire.Pong()))
-                case wire.GetLog(what=letters.COLLECT | letters.DELIVER) if is_id(message.job_id):
+                case wire.ExchangeLetters() | wire.TakeOutput() if not is_id(message.job_id):
+                    self._send_log(link.data, message.request, b"")
+                case wire.ExchangeLetters():
                     self.letters.requested(link.data, message)
+                case wire.TakeOutput():
+                    self._send_output(link, message)
                 case wire.GetLog():
                     self._log(link, message)
                 case wire.Offer():
@@ -167,7 +171,7 @@ class FetchServer:
             return not self._refusal(link, message.job_id)  # The script treats it as a lost request.
         elif isinstance(message, wire.GetLog) and message.what == "recent":
             return True  # Any submitter may ask this, because the response hides the task names of other users' jobs.
-        elif isinstance(message, wire.Fetch | wire.GetLog) and (refusal := self._refusal(link, message.job_id)):
+        elif isinstance(message, wire.Fetch | wire.LogRequest) and (refusal := self._refusal(link, message.job_id)):
             self._outgoing[link.data].gone(message.request, *refusal)
         else:
             return True
@@ -277,9 +281,12 @@ class FetchServer:
             data = recent_activity.encode(answer)
         elif is_id(message.job_id):
             data = logs.read(message.job_id, message.what, message.offset)
-            if message.what == call_output.WHAT and self.letters.are_wanted(message.job_id):
-                data = call_output.with_letters(data)
         self._send_log(link.data, message.request, data)
+
+    def _send_output(self, link: Link, message: wire.TakeOutput) -> None:
+        data = self._owner.logs.take_output(message.job_id, message.received)
+        has_letters = self.letters.are_wanted(message.job_id)
+        self._send_log(link.data, message.request, call_output.with_letters(data) if has_letters else data)
 
     def _send_log(self, link: int, request: int, data: bytes) -> None:
         if link in self._outgoing:

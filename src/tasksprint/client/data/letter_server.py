@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 from tasksprint.wire import letters
 from tasksprint.wire.letters import DIRECT_BYTES, HOLD_S, FoundLetters
-from tasksprint.wire.messages import GetLog
+from tasksprint.wire.messages import ExchangeLetters
 from tasksprint.worker.letters.mailbox import FOLDERS, LETTER, WANTED
 
 
 class _Held(NamedTuple):
-    request: GetLog
+    request: ExchangeLetters
     timer: asyncio.TimerHandle
 
 
@@ -33,12 +33,12 @@ class LetterServer:
         self._job_folder, self._send = job_folder, send
         self._held: dict[int, _Held] = {}
 
-    def requested(self, link: int, request: GetLog) -> None:
-        if request.what == letters.COLLECT:
+    def requested(self, link: int, request: ExchangeLetters) -> None:
+        if request.collects:
             self.forget(link)
-        if not self._serve(link, request, may_wait=request.what == letters.COLLECT):
+        if not self._serve(link, request, may_wait=request.collects):
             self._held[link] = _Held(
-                GetLog(request.request, request.job_id, 0, request.what),
+                ExchangeLetters(request.request, request.job_id, (), collects=True),
                 asyncio.get_running_loop().call_later(HOLD_S, self._retry, link, False),
             )
 
@@ -59,14 +59,14 @@ class LetterServer:
         if self._serve(link, self._held[link].request, may_wait=may_wait):
             self.forget(link)
 
-    def _serve(self, link: int, request: GetLog, *, may_wait: bool) -> bool:
+    def _serve(self, link: int, request: ExchangeLetters, *, may_wait: bool) -> bool:
         found = FoundLetters({})
         try:
             # If the directory does not exist, no call has sent a letter here, or the job has ended.
             with contextlib.suppress(FileNotFoundError), _opened(self._job_folder(request.job_id)) as folder:
                 for name, data in request.files:
                     _replace(folder, name, data)
-                if request.what == letters.COLLECT:
+                if request.collects:
                     found = _letters_in(folder)
         except (OSError, ValueError):
             self._send(link, request.request, b"")

@@ -30,7 +30,6 @@ from tasksprint.client.logs.task_times import TaskTimes
 from tasksprint.client.task_inputs import STEP_INPUTS
 from tasksprint.view.client_changes import Assign, JobInfo, Removal
 from tasksprint.view.vocabulary import call_label
-from tasksprint.wire import call_output
 from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.task_log import VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
 from tasksprint.wire.task_times import DONE, FAILED, STOPPED, now_record
@@ -309,14 +308,16 @@ class JobLogs:
             return self._program(job_id)
         if what == "times":
             return self._times(job_id)
-        if what == call_output.WHAT:
-            queue = self._for_scripts.get(self._number(job_id))
-            return b"" if queue is None else queue.read(offset)
         if what == "said":
             return self._tails.get(self._number(job_id), NodeOutputTail()).since(offset)
         if what == "reports":
             return self._reports.get(self._number(job_id), ReportBuffer()).since(offset)
-        return NodeOutputFile.read_file(self._folder(job_id) / PRINTED, offset)
+        return b"" if what else NodeOutputFile.read_file(self._folder(job_id) / PRINTED, offset)
+
+    def take_output(self, job_id: str, received: int) -> bytes:
+        """Return the reply to `wire.TakeOutput`, or b"" if there is no output."""
+        queue = self._for_scripts.get(self._number(job_id))
+        return b"" if queue is None else queue.read(received)
 
     def _number(self, job_id: str) -> int:
         """Return the number of the active job with this id, or -1."""

@@ -33,7 +33,7 @@ from tasksprint.transfer.fetch import Fetcher, FetchFailed
 from tasksprint.view.operations import StartTask
 from tasksprint.view.vocabulary import MAIL
 from tasksprint.wire import letters as wire
-from tasksprint.wire.messages import GetLog
+from tasksprint.wire.messages import ExchangeLetters
 from tasksprint.worker.actors import steps
 from tasksprint.worker.letters import mailbox
 from tasksprint.worker.letters.sending import GRACE, WAITING, Letter
@@ -134,7 +134,7 @@ class PostOffice:
             if (now_s := asyncio.get_running_loop().time()) >= shown_s + mailbox.COLLECT_S:
                 shown_s = now_s
                 receipts |= grace | {mailbox.PRESENCE: secrets.token_bytes(8)}
-            found = await self._ask(route, receipts, wire.COLLECT)
+            found = await self._ask(route, receipts, collects=True)
             # The search for a cycle must know of every step that has ended before its sender began to wait.
             if found is None or any(letter.kind == WAITING for letter in found.values()):
                 found = await self._run(client, receipts, collects=True)
@@ -155,20 +155,20 @@ class PostOffice:
                 route.is_filled.clear()
                 await route.is_filled.wait()
             files, kills = dict(route.files), self._letters.kills
-            is_done = kills == logged_kills and await self._ask(route, files, wire.DELIVER) is not None
+            is_done = kills == logged_kills and await self._ask(route, files, collects=False) is not None
             if is_done or await self._run(client, files, collects=False) is not None:
                 logged_kills = kills
                 for name in files:
                     del route.files[name]
 
-    async def _ask(self, route: _Route, files: Files, what: str) -> dict[str, Letter] | None:
+    async def _ask(self, route: _Route, files: Files, *, collects: bool) -> dict[str, Letter] | None:
         """Send one request to the client, and return the letters that it has found, or None if a task must do that."""
         clock, size = asyncio.get_running_loop().time, sum(len(name) + len(it or b"") for name, it in files.items())
         if not route.address or clock() < route.direct_from_s or size > wire.DIRECT_BYTES:
             return None
-        make = partial(GetLog, job_id=self._job.calls.job_id, offset=0, what=what, files=(*files.items(),))
+        make = partial(ExchangeLetters, job_id=self._job.calls.job_id, files=(*files.items(),), collects=collects)
         try:
-            async with asyncio.timeout(PATIENCE_S + (wire.HOLD_S if what == wire.COLLECT else 0)):
+            async with asyncio.timeout(PATIENCE_S + (wire.HOLD_S if collects else 0)):
                 piece = await self._fetcher.get(route.address, make)
             found = wire.decode(piece.value or b"")
         except (FetchFailed, TimeoutError, msgspec.DecodeError):

@@ -26,6 +26,7 @@ from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.view.operations import JobSpec, StartTask
+from tasksprint.wire.fetch_messages import LogKind
 from tasksprint.wire.messages import CancelRequest
 
 INTERACTIVE = "calls"  # The job's name when there is no script, as in a notebook or an interactive interpreter.
@@ -99,7 +100,7 @@ class ExecutorJob:
                 with contextlib.suppress(ClusterError):
                     await self.count_slots()
 
-    def log_poller(self, what: str, take: Callable[[bytes], int]) -> LogPoller:
+    def log_poller(self, what: LogKind, take: Callable[[bytes], int]) -> LogPoller:
         return LogPoller(self.clients, self.cluster.result().connection.identity, self.calls.job_id, what, take)
 
     async def awaits_machine(self, waited_s: float) -> bool:

@@ -13,6 +13,7 @@ from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.transport import Identity
+from tasksprint.wire.fetch_messages import LogKind
 
 INTERVAL_S = 0.1  # The pause between two rounds.
 INTERVAL_PER_CLIENT_S = 0.002  # The pause is at least this long for each client, which bounds the rate of requests.
@@ -26,7 +27,7 @@ class LogPoller:
     """Reads the log `what`. `take` handles new data and returns the next offset. It belongs to the session's thread."""
 
     def __init__(
-        self, clients: ClientList, identity: Identity, job_id: str, what: str, take: Callable[[bytes], int]
+        self, clients: ClientList, identity: Identity, job_id: str, what: LogKind, take: Callable[[bytes], int]
     ) -> None:
         self.rounds = 0
         self.addresses: dict[str, str] = {}  # The address of each client, by client id.

@@ -96,7 +96,7 @@ class OutputReaders:
         address, last = self._clients.rows.get(client, {}).get("address"), None
         while address and (last is None or source.received < last):
             async with asyncio.timeout(REQUEST_S):
-                data = await self._reader.read(address, self._job_id, call_output.WHAT, source.received)
+                data = await self._reader.take_output(address, self._job_id, source.received)
             if (chunk := call_output.decode(data) if data else Chunk(0, 0, [])).has_letters:
                 self.on_letters()
             if not chunk.entries:

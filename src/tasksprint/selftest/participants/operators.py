@@ -24,9 +24,10 @@ from tasksprint.view.machine import Machine
 from tasksprint.view.rules import UnknownRules
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, SUBMITTER, VIEWER
+from tasksprint.wire.fetch_messages import LogKind
 from tasksprint.wire.token import Claims, make_token, read, write
 
-RECORD_KINDS = (
+RECORD_KINDS: tuple[LogKind, ...] = (
     "",
     "said",
     "program",

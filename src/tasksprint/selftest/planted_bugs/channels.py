@@ -11,7 +11,6 @@ from tasksprint.selftest.faults.firewall import FIREWALL
 from tasksprint.selftest.plant_registry import EXECUTOR, plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.transport.relay import RelayTransport, Splice
-from tasksprint.wire import letters
 
 Method = Callable[..., Any]
 
@@ -43,6 +42,6 @@ def answer_sent_once(patch: Patch) -> None:
     """An answer whose request has failed is not sent again."""
 
     @patch.around(PostOffice, "_ask")
-    async def trusting(ask: Method, self: PostOffice, route: Any, files: Any, what: str) -> Any:
-        found = await ask(self, route, files, what)
-        return {} if what == letters.DELIVER else found
+    async def trusting(ask: Method, self: PostOffice, route: Any, files: Any, *, collects: bool) -> Any:
+        found = await ask(self, route, files, collects=collects)
+        return found if collects else {}
