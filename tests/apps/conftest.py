@@ -9,7 +9,7 @@ import pytest
 from tasksprint.apps.mapreduce import command
 from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
 from tasksprint.apps.mapreduce.scheduler import MapReduce
-from tasksprint.executor.collection import Collection
+from tasksprint.executor.collection.collection import Collection
 from tasksprint.executor.mapreduce import job_text
 from tasksprint.mirror.sender import MirrorSender
 from tasksprint.native.extensions import unpacker

@@ -40,7 +40,7 @@ class MinerHarness:
         self.ended: dict[str, Any] = {}
         self.timers: dict[str, float] = {}
         self.scheduler: Any = Mine.__new__(Mine)
-        self.scheduler._sprint.answers = Answers(self.receive)
+        self.scheduler._tasksprint.answers = Answers(self.receive)
         self.send("init", args=checked({**defaults(ADDRESS), "extranonce": 0, **options}))
         self.send("client_joined", client="one")
 
@@ -48,9 +48,9 @@ class MinerHarness:
         """Deliver one event, then save the scheduler and restore it into a new instance."""
         self.seq += 1
         deliver(self.scheduler, {"event": event, "seq": self.seq, "now": self.time, **fields})
-        self.scheduler._sprint.answers.answer(self.seq)
+        self.scheduler._tasksprint.answers.answer(self.seq)
         other: Any = Mine.__new__(Mine)
-        other._sprint.answers = Answers(self.receive)
+        other._tasksprint.answers = Answers(self.receive)
         saving.restore(other, json.loads(saving.save(self.scheduler)))
         self.scheduler = other
 

@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 import pytest
 from tests.apps.mapreduce_jobs import failure, lines_of
 
-from tasksprint.executor.collection import Collection
+from tasksprint.executor.collection.collection import Collection
 from tasksprint.executor.mapreduce import job_text
 from tasksprint.mirror.sender import MirrorSender
 

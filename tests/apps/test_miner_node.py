@@ -42,7 +42,7 @@ class FakeTaskContext:
 
 def miner(checks: int = 1 << 30) -> Miner:
     node = Miner()
-    node._sprint = FakeTaskContext(checks)  # type: ignore[assignment]
+    node._tasksprint = FakeTaskContext(checks)  # type: ignore[assignment]
     return node
 
 
@@ -52,7 +52,7 @@ def test_a_search_finds_the_same_hits_as_the_python_kernel() -> None:
     found = node.search(nonce.GENESIS.hex(), TARGET, start=5, count=20_000, max_hits=1000)["found"]
     twin = nonce.search(nonce.GENESIS, 5, 20_000, int(TARGET, 16), kernel=nonce.PLAIN)
     assert found["hits"] == [{"nonce": number, "hash": displayed(digest)} for number, digest in twin.hits]
-    assert found["hashes"] == node._sprint.read == 20_000
+    assert found["hashes"] == node._tasksprint.read == 20_000
 
 
 def test_a_search_stops_at_max_hits_at_its_time_limit_or_when_cancelled() -> None:
@@ -214,7 +214,7 @@ class Source:
 
 def fetched(node: Any, address: str, folder: Path, message: str = "hello") -> Any:
     fetcher = miner()
-    fetcher._sprint.folder = lambda: folder  # type: ignore[method-assign]
+    fetcher._tasksprint.folder = lambda: folder  # type: ignore[method-assign]
     return fetcher._with_rpc(lambda _: fetcher._template(node, address, message, 0, {}, 1.0))["answer"]
 
 
@@ -320,7 +320,7 @@ def test_a_long_rejection_reason_is_cut_to_one_line(monkeypatch: pytest.MonkeyPa
 def test_only_the_matching_transactions_are_copied(tmp_path: Path) -> None:
     holder, body = miner(), tmp_path / "fetched.json"
     body.write_text('["0011"]')
-    holder._sprint.folder = lambda: tmp_path  # type: ignore[method-assign]
+    holder._tasksprint.folder = lambda: tmp_path  # type: ignore[method-assign]
     kept = holder.keep(File(body), identity([b"\x00\x11"]))
     assert kept["body"] == File("body.json") and (tmp_path / "body.json").read_text() == body.read_text()
     with pytest.raises(TaskFailed, match="another template"):
@@ -330,7 +330,7 @@ def test_only_the_matching_transactions_are_copied(tmp_path: Path) -> None:
 def test_hashes_of_cancelled_searches_are_reported_in_the_next_result() -> None:
     node = miner()
     node._chunk = 300
-    work: Any = node._sprint
+    work: Any = node._tasksprint
     for checks in (2, 4):
         work.checks = checks
         assert "killed" not in node.search(nonce.GENESIS.hex(), "00")["found"]
@@ -350,7 +350,7 @@ def test_a_hit_is_repeated_in_case_its_result_raced_with_a_kill() -> None:
     header = nonce.GENESIS.hex()
     first = node.search(header, TARGET, max_hits=1, mark=[1, 7])["found"]
     assert "late" not in first
-    work: Any = node._sprint
+    work: Any = node._tasksprint
     work.checks = 0  # Cancel the next search.
     node.search(header, TARGET, start=first["hashes"], count=0, mark=[1, 8])
     work.checks = 1 << 30

@@ -36,14 +36,14 @@ class FakeCluster:
 
     def new_scheduler(self):
         scheduler = RootFinder.__new__(RootFinder)
-        scheduler._sprint.seed = 77
-        scheduler._sprint.answers = Answers(self.lines.append)
+        scheduler._tasksprint.seed = 77
+        scheduler._tasksprint.answers = Answers(self.lines.append)
         return scheduler
 
     def event(self, event):
         self.seq += 1
         deliver(self.scheduler, {**event, "seq": self.seq, "now": self.seq * 10})
-        self.scheduler._sprint.answers.answer(self.seq)
+        self.scheduler._tasksprint.answers.answer(self.seq)
         if self.save_every and self.seq % self.save_every == 0:  # Simulate a failover to another coordinator.
             state = json.loads(saving.save(self.scheduler))
             self.scheduler = self.new_scheduler()

@@ -9,8 +9,8 @@ from tests.data.reading import saved
 
 from tasksprint.apps.mapreduce.task_state import STATE, TaskState
 from tasksprint.data.inputs.notices import Warnings
-from tasksprint.executor.collection_aggregate import Aggregate
-from tasksprint.executor.table_join import TableJoin
+from tasksprint.executor.collection.aggregate import Aggregate
+from tasksprint.executor.collection.table_join import TableJoin
 from tasksprint.sdk import TaskFailed
 
 pandas = pytest.importorskip("pandas")

@@ -200,7 +200,7 @@ def test_the_type_that_a_join_advises_matches_all_rows(read, tmp_path, cells, st
 @pytest.mark.parametrize("float_side", [0, 1])
 @pytest.mark.parametrize("repeats", [1, 2])
 def test_floats_match_the_integers_that_they_equal(float_side, repeats):
-    from tasksprint.executor.table_join import TableJoin
+    from tasksprint.executor.collection.table_join import TableJoin
 
     equal = [0, 1, 10**15, 2**60]
     sides = [[*equal, 2, 2**60 + 1, 2**63 - 1] * repeats]

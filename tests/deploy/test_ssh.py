@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from tests.cli.by_hand import done_here
 
-from tasksprint.deploy import host, ssh
+from tasksprint.deploy import host, ssh, ssh_lease
 from tasksprint.deploy.deployment import Deployment, load_deployment, open_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.remote_shell import diagnose, find_reply, quote
@@ -266,7 +266,7 @@ def test_a_lease_ends_after_a_period_without_a_renewal(tmp_path: Path, monkeypat
         if len(periods) < 3:
             os.utime(tmp_path / "lease", (0, len(periods)))
 
-    host.renew_lease(tmp_path)
+    ssh_lease.renew_lease(tmp_path)
     monkeypatch.setattr(host.asyncio, "sleep", sleep)
-    asyncio.run(host.lease_expiry(tmp_path, 60))
+    asyncio.run(ssh_lease.lease_expiry(tmp_path, 60))
     assert periods == [60] * 3

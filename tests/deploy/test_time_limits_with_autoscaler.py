@@ -12,7 +12,7 @@ from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Rule
 from tasksprint.limits import TIME_LIMIT_CHANCES
 from tasksprint.view.operations import Drain, Leave, Register, Replaceable, Returned
 from tasksprint.view.state.records import DONE, FAILED
-from tasksprint.view.tasks.time_limits import COUNTED_FROM
+from tasksprint.view.tasks.expiring_clients import COUNTED_FROM
 
 LIMIT_S, ROUND_S, END_S = 100, 5, 3_000
 

@@ -11,7 +11,7 @@ from tasksprint.executor.caller_code import context
 from tasksprint.executor.map import items, map_iterator
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.runtime import call_runner
-from tasksprint.worker.pickling import blobs, file_memory
+from tasksprint.pickling import blobs, file_memory
 
 SIZES = [
     blobs.BUFFER_BYTES, blobs.SMALL_BYTES, pickles.LARGE_ARRAY_BYTES, limits.SMALL_PIECE_BYTES,

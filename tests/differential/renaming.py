@@ -131,7 +131,8 @@ if __name__ == "__main__":
 def spelled_words():
     """Return the names that the code which sends and runs calls has as strings, except Python's special names."""
     root = Path(tasksprint.__file__).parent
-    trees = (ast.parse(path.read_text()) for part in ("executor", "worker") for path in (root / part).rglob("*.py"))
+    parts = "executor", "pickling", "worker"
+    trees = (ast.parse(path.read_text()) for part in parts for path in (root / part).rglob("*.py"))
     texts = {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
     words = (each for each in texts if isinstance(each, str) and each.isidentifier() and not keyword.iskeyword(each))
     return sorted(each for each in words if not each.endswith("__"))

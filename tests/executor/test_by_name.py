@@ -7,7 +7,7 @@ import types
 
 import pytest
 
-from tasksprint.worker.pickling import by_value
+from tasksprint.pickling import by_value
 
 RATE = 1
 

@@ -170,4 +170,4 @@ def test_only_what_may_change_is_installed_again_for_each_executor(line, may_cha
 
 
 def test_an_empty_list_accepts_the_machines_packages():
-    assert plan_of([]) == plans.Plan() and not Requirements([]).job_source()
+    assert plan_of([]) == plans.PackagePlan() and not Requirements([]).job_source()

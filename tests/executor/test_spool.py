@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tasksprint.executor.pickling.spool import Spool
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import MAP_BYTES
 
 
 @pytest.fixture

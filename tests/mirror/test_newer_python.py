@@ -7,7 +7,7 @@ pytestmark = pytest.mark.integration
 
 TEXT = """
 import sys, warnings, tasksprint
-from tasksprint.worker.pickling import bytecode
+from tasksprint.pickling import bytecode
 
 if __name__ == "__main__":
     bytecode.NEWEST_PYTHON = (3, sys.version_info.minor - {behind})

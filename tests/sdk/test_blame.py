@@ -8,8 +8,8 @@ import signal
 
 import pytest
 
+from tasksprint.pickling import blobs
 from tasksprint.sdk import machine_faults
-from tasksprint.worker.pickling import blobs
 
 
 @pytest.mark.parametrize(

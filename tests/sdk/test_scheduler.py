@@ -24,7 +24,7 @@ class SchedulerHarness:
     def __init__(self, kind: type[Scheduler]) -> None:
         self.lines: list[dict[str, Any]] = []
         self.scheduler = kind.__new__(kind)
-        self.scheduler._sprint.answers = Answers(self._write)
+        self.scheduler._tasksprint.answers = Answers(self._write)
         self.scheduler.__init__()  # type: ignore[misc]
         self.seq = 0
 
@@ -38,7 +38,7 @@ class SchedulerHarness:
         self.seq += 1
         self.lines.clear()
         deliver(self.scheduler, {"event": event, "seq": self.seq, "now": 1000 * self.seq, **fields})
-        self.scheduler._sprint.answers.answer(self.seq)
+        self.scheduler._tasksprint.answers.answer(self.seq)
         return [action for line in self.lines for answer in line["answers"] for action in answer.get("actions", [])]
 
     def done(self, task: int, **values: Any) -> list[dict[str, Any]]:
@@ -225,7 +225,7 @@ def test_time_and_randomness_are_the_same_in_every_instance() -> None:
 
     first, second = SchedulerHarness(Draws), SchedulerHarness(Draws)
     for harness in (first, second):
-        harness.scheduler._sprint.seed = 5
+        harness.scheduler._tasksprint.seed = 5
         harness.event("init", args=None)
     assert first.scheduler.drawn == second.scheduler.drawn == [Random(5).random(), 1.0, 5]  # type: ignore[attr-defined]
 

@@ -18,8 +18,8 @@ import numpy
 import pytest
 from xxhash import xxh3_64
 
+from tasksprint.pickling import unsendable
 from tasksprint.worker.actors import fingerprints
-from tasksprint.worker.pickling import unsendable
 
 
 @dataclass

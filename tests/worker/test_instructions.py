@@ -10,8 +10,8 @@ import sys
 
 import pytest
 
-from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, COMPUTED_KEY, IMPORTS, TESTS
+from tasksprint.pickling import bytecode, effects
+from tasksprint.pickling.effects import ASSIGNS, COMPUTED_KEY, IMPORTS, TESTS
 
 # A reader looks for these by their names, or by the starts of their names.
 HANDLED = """

@@ -11,7 +11,7 @@ import sys
 import pytest
 from tests.toy_packages import install
 
-from tasksprint.deploy import host
+from tasksprint.deploy import host, ssh_lease
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.caller_code.requirements import provide
@@ -48,7 +48,7 @@ def test_forgetting_a_host_removes_the_environments_that_are_not_in_use(tmp_path
     environments.write_protect(install(user / "old" / "overlay", "toy", "1").parent)
     (folder := tmp_path / "hosts" / "lab").mkdir(parents=True)
     if is_leased:
-        host.renew_lease(folder)
+        ssh_lease.renew_lease(folder)
     with environments.use(user / "used"):
         host.stop_host(folder, forget=True)
     assert sorted(os.listdir(user)) == ["old"] * is_leased + ["used"]

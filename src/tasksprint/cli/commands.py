@@ -44,7 +44,7 @@ GROUPS = {
     "Start and join a cluster": {
         "up": ("deploy.up", "up", "Start a cluster over SSH, Slurm, Kubernetes, Dask or Ray."),
         "down": ("deploy.up", "down", "Stop a cluster that was started with `up`."),
-        "login": ("admin.members", "login", "Set the default cluster for your commands."),
+        "login": ("admin.login", "login", "Set the default cluster for your commands."),
         "coordinator": ("daemons.coordinator", "coordinator", "Run a coordinator of a long-running cluster."),
         "client": ("daemons.daemons", "client", "Run this machine's client, which executes tasks for a cluster."),
         "browsers": ("monitor.browsers", "browsers", "Let web browsers run tasks: each open page becomes a client."),

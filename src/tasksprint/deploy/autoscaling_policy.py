@@ -111,7 +111,7 @@ class Memory(Struct, frozen=True):
     is_slow: bool = False  # Whether the latest allocations took longer than PROMPT_S to start.
 
 
-class Plan(Struct, frozen=True):
+class ScalingPlan(Struct, frozen=True):
     """The actions of one round. After submitting, the caller must call `after_submission`."""
 
     submit: list[int]  # The numbers of the new allocations.
@@ -150,7 +150,7 @@ def after_new_options(memory: Memory, now_s: float) -> Memory:
 def decide_for_kinds(
     rules: Mapping[str, Rules], memories: Mapping[str, Memory], now_s: float, queue: Sequence[Allocation],
     demand: Demand,
-) -> tuple[dict[str, Memory], dict[str, Plan]]:  # fmt: skip
+) -> tuple[dict[str, Memory], dict[str, ScalingPlan]]:  # fmt: skip
     """Run `decide` for each kind of allocation, with its share of the demand. The default kind must come first."""
     kind_of = {need: _kind_for(rules, memories, need) for need, _ in demand.tasks}
     taken, after, plans = {one.number for one in queue}, {}, {}
@@ -202,7 +202,7 @@ def _kind_for(rules: Mapping[str, Rules], memories: Mapping[str, Memory], need: 
 
 def decide(
     rules: Rules, memory: Memory, now_s: float, queue: Sequence[Allocation], demand: Demand, taken: Collection[int] = ()
-) -> tuple[Memory, Plan]:
+) -> tuple[Memory, ScalingPlan]:
     """Run one round of the autoscaling policy. Return the state for the next round, and the actions to take now.
 
     `taken` has the numbers of allocations of other kinds.
@@ -253,7 +253,7 @@ def decide(
 
     unproven = memory.unproven - {one.number for one, _ in cancel if one.phase is Phase.PENDING}
     memory = replace(memory, target=target, surplus_since_s=surplus_since_s, unproven=unproven)
-    return memory, Plan(submit, cancel, drain)
+    return memory, ScalingPlan(submit, cancel, drain)
 
 
 def _joined(queue: Sequence[Allocation], demand: Demand) -> dict[str, ClientLoad]:

@@ -34,6 +34,7 @@ from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
+from tasksprint.deploy.ssh_lease import is_leased
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import ID_CHARS
 from tasksprint.local.errors import LocalError
@@ -177,23 +178,6 @@ def set_aside(folder: Path) -> None:
         delete_folder(folder)
     else:
         folder.rename(Path(tempfile.mkdtemp(prefix=f"{folder.parent.name}.aside-", dir=folder.parents[1]), folder.name))
-
-
-def is_leased(folder: Path) -> bool:
-    return (folder / "lease").exists()
-
-
-def renew_lease(folder: Path) -> None:
-    (folder / "lease").touch()
-
-
-async def lease_expiry(folder: Path, lease_s: float) -> None:
-    """Return after a period of this length without a renewal."""
-    seen_ns = 0
-    with suppress(FileNotFoundError):
-        while (changed_ns := (folder / "lease").stat().st_mtime_ns) != seen_ns:
-            seen_ns = changed_ns
-            await asyncio.sleep(lease_s)  # The file's time may come from a server with another clock.
 
 
 def has_stopped_daemon(folder: Path) -> bool:

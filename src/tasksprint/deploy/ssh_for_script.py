@@ -26,11 +26,11 @@ from tasksprint.deploy.deployment import (
     stop_deployment,
 )
 from tasksprint.deploy.ssh_keeper import Keeper
+from tasksprint.deploy.ssh_lease import LEASE_S
 from tasksprint.deploy.tokens import secret_of
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import store_secret, stored_secret_digest
 
-LEASE_S = 1_800  # A machine stops between one and two leases after the last renewal.
 PATIENCE_S = 20.0  # How long the script waits for further machines, once one is up.
 LAUNCH_S = 10.0  # How long the end waits for a machine that is half started, which could not be stopped.
 POLL_S = 0.05

@@ -18,24 +18,25 @@ from concurrent.futures.process import ProcessPoolExecutor  # A script may have 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
+from tasksprint.basics import process_role
 from tasksprint.executor import script_exit
 from tasksprint.executor.defaults import DefaultGrace, DefaultRequirements, DefaultSeed
 from tasksprint.executor.libraries import require
-from tasksprint.executor.nested_future import NO_NESTED_REPORTS, InnerCall
+from tasksprint.executor.nested_future import NO_NESTED_REPORTS, NestedFuture
 from tasksprint.executor.options import DEFAULTS, CallOptions, updated
 from tasksprint.executor.runtime.early_start import early_start
 from tasksprint.limits import GRACE_S
 from tasksprint.programs.cores import available_cores
 from tasksprint.sdk.thread_frames import without_collection
 from tasksprint.worker.caller_code.guard import refuse_during_import
-from tasksprint.worker.pickling import given
+from tasksprint.worker.current_call import current
 
 if TYPE_CHECKING:
     import asyncio
 
     from tasksprint.api.cluster import Cluster
     from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
-    from tasksprint.executor.collection import Collection
+    from tasksprint.executor.collection.collection import Collection
     from tasksprint.executor.futures import Call
     from tasksprint.executor.pickling.pickles import Pickled
     from tasksprint.executor.submission import Submission
@@ -386,7 +387,7 @@ class Executor(ProcessPoolExecutor):
         Returns:
             A collection, with operations such as `map`, `map_tables`, `reduce_by_key`, `join` and `sort`.
         """
-        from tasksprint.executor.collection import Collection
+        from tasksprint.executor.collection.collection import Collection
 
         names = [paths] if isinstance(paths, str | os.PathLike) else paths
         return Collection.of([os.fspath(name) for name in names], self.mapreduce, options)
@@ -739,7 +740,7 @@ class Executor(ProcessPoolExecutor):
         refuse_during_import()
         if cls is Executor and args and isinstance(args[0], int) and "address" in kwargs:
             raise TypeError(f"with an address, give the number of workers as max_workers={args[0]}")
-        if given.is_node and cls is Executor:
+        if process_role.is_worker and cls is Executor:
             return cast(Self, super().__new__(NestedExecutor))
         return super().__new__(cls)
 
@@ -790,8 +791,8 @@ class Executor(ProcessPoolExecutor):
 class NestedExecutor(Executor):
     """The Executor that code gets when it creates or unpickles one inside a call on a worker.
 
-    It has no cluster of its own: `worker.inner` runs its calls on demand, in workers that are already set up. So it
-    refuses all arguments but `max_workers`, and all options but `retries`.
+    It has no cluster of its own: `worker.nested_calls` runs its calls on demand, in workers that are already set up.
+    So it refuses all arguments but `max_workers`, and all options but `retries`.
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -805,15 +806,15 @@ class NestedExecutor(Executor):
         if (workers := chosen.get("max_workers")) is not None and workers <= 0:
             raise ValueError("max_workers must be greater than 0")
         self._max_workers, self._limit, self._options = workers or self.slots, workers or 0, DEFAULTS
-        self._futures: weakref.WeakSet[InnerCall] | None = weakref.WeakSet()  # None after the shutdown.
+        self._futures: weakref.WeakSet[NestedFuture] | None = weakref.WeakSet()  # None after the shutdown.
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        from tasksprint.worker import inner
+        from tasksprint.worker import nested_calls
 
         if self._futures is None:
             raise RuntimeError("cannot schedule new futures after shutdown")
-        calls = inner.current_calls()
-        future = InnerCall(calls, calls.submit(fn, args, kwargs, self._options["retries"], self._limit))
+        calls = nested_calls.current_calls()
+        future = NestedFuture(calls, calls.submit(fn, args, kwargs, self._options["retries"], self._limit))
         self._futures.add(future)
         return future
 
@@ -836,11 +837,11 @@ class NestedExecutor(Executor):
 
     @property
     def slots(self) -> int:
-        return max(given.spreads, 1)
+        return max(current.spreads, 1)
 
     @property
     def seed(self) -> int:
-        return int(given.work.seed)
+        return int(current.task.seed)
 
     def futures(self) -> Sequence[Any]:
         return []
@@ -861,12 +862,12 @@ class NestedExecutor(Executor):
         raise RuntimeError(NO_NESTED_REPORTS)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        from tasksprint.worker import inner
+        from tasksprint.worker import nested_calls
 
         futures, self._futures = list(self._futures or ()), None
         for future in futures if cancel_futures else ():
             future.cancel()
-        inner.current_calls().run_pending()
+        nested_calls.current_calls().run_pending()
 
     def __exit__(self, *error: object) -> None:
         self.shutdown()
@@ -889,7 +890,7 @@ def _has_replaced_submit(executor: Executor) -> bool:
 
 def inside() -> Executor:
     """Unpickle an Executor, which gives a `NestedExecutor`."""
-    if not given.is_node:
+    if not process_role.is_worker:
         raise TypeError("an Executor can only be unpickled inside a call: create a new one in this process")
     return NestedExecutor()
 

@@ -17,9 +17,9 @@ from tasksprint.executor.files.task_files import TaskFiles
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.late_copies import LateCopy
 from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.pickling import blobs
 from tasksprint.wire.leases import FIRST_TASK
 from tasksprint.wire.messages import CallEnd
-from tasksprint.worker.pickling import blobs
 
 # The maximum size of an argument's temporary file that a future keeps, so that a lost result can be recomputed. The
 # limit is the size of a small pickle plus the file's header.

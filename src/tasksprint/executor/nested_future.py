@@ -6,22 +6,22 @@ import threading
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from tasksprint.worker.pickling import blobs
+from tasksprint.pickling import blobs
 
 if TYPE_CHECKING:
-    from tasksprint.worker import inner
+    from tasksprint.worker import nested_calls
 
 NO_NESTED_REPORTS = "the reports of nested calls cannot be read, because they run only while the outer call waits"
 
 
-class InnerCall(Future[Any]):
+class NestedFuture(Future[Any]):
     """The future of a nested call. The call runs lazily, when the future is first inspected.
 
     The methods of `Future`, `wait` and `as_completed` all read `_condition` first, so that property runs the call.
     """
 
-    def __init__(self, calls: inner.InnerCalls, call: inner.Inner) -> None:
-        self._call: inner.Inner | None = None
+    def __init__(self, calls: nested_calls.NestedCalls, call: nested_calls.NestedCall) -> None:
+        self._call: nested_calls.NestedCall | None = None
         self._starting = threading.RLock()  # Several threads may ask for the result.
         super().__init__()
         self._calls, self._call = calls, call

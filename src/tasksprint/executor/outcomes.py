@@ -10,8 +10,8 @@ from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool, _RemoteTraceback
 from typing import Any
 
+from tasksprint.pickling.exceptions import FAILS_ONE_CALL, set_cause
 from tasksprint.view.vocabulary import split_failure
-from tasksprint.worker.pickling.exceptions import FAILS_ONE_CALL, set_cause
 
 RemoteTraceback: Any = _RemoteTraceback  # Typed as Any because the type stub is stricter than the class.
 

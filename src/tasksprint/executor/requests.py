@@ -34,8 +34,8 @@ from tasksprint.executor.pickling.pickles import (
 )
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.legacy import cache_key_0_2
+from tasksprint.pickling import by_value, bytecode
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import by_value, bytecode
 
 
 class Function(Struct):

@@ -24,7 +24,7 @@ from tasksprint.executor.caching import cache_key
 from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.pickling.pickles import ARRAYS_KEPT, Arrays, Pickled, Shared
 from tasksprint.legacy.worker import pickles_0_2
-from tasksprint.worker.pickling import blobs, by_value, given
+from tasksprint.pickling import blobs, by_value, call_inputs
 
 _array_identities: dict[bytes, str] = {}  # The identities of recent large arrays, by their much faster checksums.
 
@@ -87,15 +87,15 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
         if kind is Shared and not value.given:
-            return given.shared, self._refer(value.number, cache_key.content(value))
+            return call_inputs.shared, self._refer(value.number, cache_key.content(value))
         if isinstance(value, Future):
             call: Any = value
-            return given.result, self._refer(call.number, call.cache_details.key_0_2)
+            return call_inputs.result, self._refer(call.number, call.cache_details.key_0_2)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             if value.dtype.hasobject or self._array_bytes is None or value.nbytes < self._array_bytes:
                 return NotImplemented
             place = (value.__array_interface__["data"][0], value.shape, value.strides, value.dtype.str)
-            return given.result, self._refer(place, _array_identity(value))
+            return call_inputs.result, self._refer(place, _array_identity(value))
         if isinstance(value, BaseException) and not vars(value):
             reduced = value.__reduce_ex__(blobs.PROTOCOL)  # Today's pickler has just created the empty `__dict__`.
             return reduced[:2] if reduced[2:] == ({},) else reduced
@@ -114,7 +114,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def _refer(self, what: Any, identity: str) -> tuple[str]:
         number = self._numbers.setdefault(what, -1 - len(self._numbers))
         self._made.given[number] = _Input(identity)
-        return (given.reference(number),)
+        return (call_inputs.reference(number),)
 
 
 class _Globals(dict[str, Any]):

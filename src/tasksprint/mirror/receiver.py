@@ -19,11 +19,11 @@ from tasksprint.mirror.copies.script import CHANGES, DIFFERENCES, Script
 from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.imports.imported_modules import ImportedModules, Imports
 from tasksprint.mirror.script_import.taken_globals import Source
+from tasksprint.pickling import call_inputs, notices, unsendable
+from tasksprint.pickling.by_value import UnpicklableType
 from tasksprint.sdk import seeding
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.receiver import Host, StateReceiver
-from tasksprint.worker.pickling import given, notices, unsendable
-from tasksprint.worker.pickling.by_value import UnpicklableType
 
 
 def create(host: Host) -> StateReceiver:
@@ -33,7 +33,7 @@ def create(host: Host) -> StateReceiver:
 class MirrorReceiver:
     def __init__(self, host: Host) -> None:
         self._host, self._imported = host, ImportedModules(host.code, host.loggers, is_local=host.is_local)
-        self.main = Script(given.raw, self._imported.value, ScriptClasses(self._imported.defining_class))
+        self.main = Script(call_inputs.raw, self._imported.value, ScriptClasses(self._imported.defining_class))
         unsendable.find_original = self.main.imported.original
         self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self.has_changes = False
@@ -101,7 +101,7 @@ class MirrorReceiver:
         self._is_new = self._imported.is_in_call = False
         try:
             yield
-        except (MemoryError, given.InputFailed):
+        except (MemoryError, call_inputs.InputFailed):
             raise
         except (Exception, SystemExit):
             self._restart_for_script()

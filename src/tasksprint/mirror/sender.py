@@ -17,7 +17,7 @@ from tasksprint.mirror.copies.global_versions import DELETED
 from tasksprint.mirror.copies.script import CHANGES
 from tasksprint.mirror.copies.script_globals import ScriptGlobals, redefined_classes
 from tasksprint.mirror.imports.script_imports import ScriptImports, standalone_source
-from tasksprint.worker.pickling.bytecode import NEWEST_PYTHON
+from tasksprint.pickling.bytecode import NEWEST_PYTHON
 
 _Context = TypeVar("_Context")
 _LOOKED = "$looked"  # `Checked` has this entry once the leaves of modules have been checked for changes.

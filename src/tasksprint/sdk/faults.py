@@ -9,7 +9,9 @@ if TYPE_CHECKING:
     from traceback import TracebackException
 
 _SDK_DIR = os.path.dirname(os.path.abspath(__file__))
-_CALLING_PACKAGES = ("sim", "selftest", "executor", "worker", "data/inputs", "apps/mapreduce", "legacy", "native")
+_CALLING_PACKAGES = (
+    "sim", "selftest", "executor", "worker", "pickling", "data/inputs", "apps/mapreduce", "legacy", "native",
+)  # fmt: skip
 _CALLING_DIRS = [os.path.join(os.path.dirname(_SDK_DIR), place, "") for place in _CALLING_PACKAGES]
 # Frames from files with these prefixes are hidden, because they only call the user's code.
 _HIDDEN_PREFIXES = (_SDK_DIR + os.sep, *_CALLING_DIRS, "src/_native/", "<frozen ")

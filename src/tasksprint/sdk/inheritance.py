@@ -18,6 +18,8 @@ DESCRIPTORS = "TASKSPRINT_INHERIT_DESCRIPTORS"  # The comma-separated file descr
 # A JSON object with the script's own value, or null, for each variable that `Executor(environment=...)` sets.
 REPLACED = "TASKSPRINT_REPLACED_VARIABLES"
 OPTIONS = "TASKSPRINT_PYTHON_OPTIONS"  # The script's `python_options`, separated by spaces.
+# Legacy: the script's `sys.path` and working directory, which the stored calls of release 0.2 read.
+CALLER_PATH, CALLER_FOLDER = "TASKSPRINT_CALLER_PATH", "TASKSPRINT_CALLER_FOLDER"
 
 # The module of the node that a client starts through a fork server (`programs.fork_server`).
 FORKED_MODULE = "TASKSPRINT_SPARE_MODULE"

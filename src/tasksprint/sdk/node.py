@@ -47,7 +47,7 @@ class Node:
                 return {"value": number * number}
     """
 
-    _sprint: TaskContext
+    _tasksprint: TaskContext
 
     @classmethod
     def tasks(cls) -> list[str]:
@@ -61,12 +61,12 @@ class Node:
     @property
     def random(self) -> Random:
         """A random generator seeded from the task's seed. The modules `random` and `numpy.random` are seeded too."""
-        return self._sprint.random()
+        return self._tasksprint.random()
 
     @property
     def seed(self) -> int:
         """The task's 64-bit seed, which is the same for every attempt and replica."""
-        return self._sprint.seed
+        return self._tasksprint.seed
 
     @property
     def folder(self) -> Path:
@@ -75,7 +75,7 @@ class Node:
         Raises:
             OSError: The directory cannot be created.
         """
-        return self._sprint.folder()
+        return self._tasksprint.folder()
 
     @property
     def cancelled(self) -> bool:
@@ -84,7 +84,7 @@ class Node:
         A long task should check this property regularly, and return when it is true. If a cancelled task keeps running,
         its node process is killed.
         """
-        return self._sprint.is_cancelled()
+        return self._tasksprint.is_cancelled()
 
     def progress(self, fraction: float | None = None, *, read: int = 0) -> None:
         """Report the task's progress. This is cheap to call often, since at most ten reports a second are sent.
@@ -96,7 +96,7 @@ class Node:
         Raises:
             ValueError: A report is due and `fraction` is NaN or infinite.
         """
-        self._sprint.progress(fraction, read)
+        self._tasksprint.progress(fraction, read)
 
     def checkpoint(self, state: Any) -> None:
         """Save the task's state. If this attempt is interrupted, the next attempt finds the state in `self.restored`.
@@ -112,12 +112,12 @@ class Node:
             ValueError: The value cannot be represented as JSON or is too large, or the file is outside `self.folder`.
             FileNotFoundError: The file does not exist.
         """
-        self._sprint.checkpoint(state)
+        self._tasksprint.checkpoint(state)
 
     @property
     def restored(self) -> Any:
         """The value or `File` that an earlier attempt of this task last passed to `checkpoint`, or None."""
-        return self._sprint.restored
+        return self._tasksprint.restored
 
     def mark_unfit(self, reason: str) -> None:
         """Report that this machine cannot run the current task, for example because a library is missing.
@@ -129,11 +129,11 @@ class Node:
         Parameters:
             reason: What the machine lacks. `tasksprint status` and the job's log show it.
         """
-        self._sprint.unfit = str(reason) or "no reason given"
+        self._tasksprint.unfit = str(reason) or "no reason given"
 
     def mark_uncacheable(self) -> None:
         """Keep the result of the current task out of the cache, even if the task was started with `cache=`."""
-        self._sprint.cacheable = False
+        self._tasksprint.cacheable = False
 
     def log(self, text: str) -> None:
         """Write a message to the job's log, labelled with the task's number. `print` does the same.
@@ -141,4 +141,4 @@ class Node:
         Parameters:
             text: The message.
         """
-        self._sprint.log(str(text))
+        self._tasksprint.log(str(text))

@@ -107,7 +107,7 @@ def serve(kind: type[Node]) -> None:
 def create_node(kind: type[Node], context: TaskContext) -> dict[str, Any]:
     """Instantiate a node class with the given task context, and return its task methods by name."""
     node = kind.__new__(kind)
-    node._sprint = context
+    node._tasksprint = context
     node.__init__()  # type: ignore[misc]
     return {name: getattr(node, name) for name in kind.tasks()}
 

@@ -46,10 +46,10 @@ def save(scheduler: Scheduler) -> str:
 
 
 def _state(scheduler: Scheduler) -> str:
-    sdk = scheduler._sprint
+    sdk = scheduler._tasksprint
     freezer = _Freezer()
     attributes = {
-        name: freezer.freeze(value, f"self.{name}") for name, value in vars(scheduler).items() if name != "_sprint"
+        name: freezer.freeze(value, f"self.{name}") for name, value in vars(scheduler).items() if name != "_tasksprint"
     }
     groups = {id(group): group for group in sdk.groups.values()}
     state = {
@@ -67,8 +67,8 @@ def _state(scheduler: Scheduler) -> str:
 
 def restore(scheduler: Scheduler, state: dict[str, Any]) -> None:
     """Replace the scheduler's state by one that `save` produced, given as decoded JSON."""
-    sdk = scheduler._sprint
-    for name in [name for name in vars(scheduler) if name != "_sprint"]:
+    sdk = scheduler._tasksprint
+    for name in [name for name in vars(scheduler) if name != "_tasksprint"]:
         delattr(scheduler, name)
     for name, value in state["attributes"].items():
         setattr(scheduler, name, thaw(value))

@@ -37,7 +37,7 @@ class Scheduler:
     """
 
     ordered = False
-    _sprint: _Inside
+    _tasksprint: _Inside
 
     def __init_subclass__(cls, *, ordered: bool | None = None, **rest: Any) -> None:
         super().__init_subclass__(**rest)
@@ -46,7 +46,7 @@ class Scheduler:
 
     def __new__(cls, *_: Any, **__: Any) -> Scheduler:
         scheduler = super().__new__(cls)
-        object.__setattr__(scheduler, "_sprint", _Inside())
+        object.__setattr__(scheduler, "_tasksprint", _Inside())
         return scheduler
 
     vars(__new__)["__wrapped__"] = lambda cls: None  # `help` shows this signature. Only a subclass may take arguments.
@@ -174,7 +174,7 @@ class Scheduler:
             raise TypeError(
                 f"start_task({name!r}): args must be a dict of keyword arguments, not {type(args).__name__}"
             )
-        sdk = self._sprint
+        sdk = self._tasksprint
         options = {
             "cores": cores, "memory": memory or 0, "gpus": int(gpus or 0), "labels": labels or (), "retries": retries,
             "timeout_s": timeout_s, "side_effects": side_effects, "cache": str(cache or ""), "replicas": replicas,
@@ -191,7 +191,7 @@ class Scheduler:
         Parameters:
             task: A task that `start_task` returned.
         """
-        sdk = self._sprint
+        sdk = self._tasksprint
         if task.number in sdk.live:
             sdk.live.discard(task.number)
             sdk.killed.add(task.number)
@@ -209,7 +209,7 @@ class Scheduler:
         Parameters:
             task: A task that `start_task` returned.
         """
-        self._sprint.answers.release(task.number)
+        self._tasksprint.answers.release(task.number)
 
     def set_timer(self, name: str, delay_s: float) -> None:
         """Arrange for `timer(name)` to be called after a delay. Setting the same name again reschedules the timer.
@@ -225,7 +225,7 @@ class Scheduler:
         """
         if self.ordered:
             raise RuntimeError("an ordered scheduler cannot use timers, because its decisions must not depend on time")
-        self._sprint.answers.set_timer(name, delay_s)
+        self._tasksprint.answers.set_timer(name, delay_s)
 
     def finish(self, values: Any = None, files: Iterable[tuple[Task, str]] | dict[str, tuple[Task, str]] = ()) -> None:
         """End the job successfully, and send its result to the submitter. No handler is called afterwards.
@@ -239,7 +239,7 @@ class Scheduler:
             TypeError: An entry of `files` is not a piece, or a file name is not a non-empty string.
             ValueError: `values` cannot be represented as JSON.
         """
-        self._sprint.answers.finish(values, files)
+        self._tasksprint.answers.finish(values, files)
 
     def publish(self, value: Any) -> None:
         """Send an intermediate value to the commands and programs that are following the job.
@@ -250,7 +250,7 @@ class Scheduler:
         Raises:
             ValueError: The value cannot be represented as JSON.
         """
-        self._sprint.answers.publish(value)
+        self._tasksprint.answers.publish(value)
 
     def fail(self, error: str) -> None:
         """End the job as failed. No handler is called afterwards.
@@ -258,7 +258,7 @@ class Scheduler:
         Parameters:
             error: The reason, which is shown to the submitter.
         """
-        self._sprint.answers.fail(error)
+        self._tasksprint.answers.fail(error)
 
     def gather(self, tasks: Iterable[Task]) -> None:
         """Hold back the outcomes of some tasks until all have ended, then deliver them in order of task number.
@@ -271,7 +271,7 @@ class Scheduler:
         Raises:
             ValueError: One of the tasks already belongs to a group.
         """
-        sdk = self._sprint
+        sdk = self._tasksprint
         group = Group()
         for task in tasks:
             if task.number in sdk.groups:
@@ -286,7 +286,7 @@ class Scheduler:
     @property
     def random(self) -> Random:
         """A random generator seeded from the job's seed. Every instance of the scheduler gets the same numbers."""
-        sdk = self._sprint
+        sdk = self._tasksprint
         if sdk.random is None:
             from random import Random
 
@@ -296,12 +296,12 @@ class Scheduler:
     @property
     def seed(self) -> int:
         """The job's seed."""
-        return self._sprint.seed
+        return self._tasksprint.seed
 
     @property
     def now(self) -> float:
         """The cluster time of the current event, in seconds."""
-        return self._sprint.now_ms / 1000
+        return self._tasksprint.now_ms / 1000
 
 
 class Group:
@@ -336,7 +336,7 @@ class _Inside:
 
 def deliver(scheduler: Scheduler, event: dict[str, Any]) -> None:
     """Pass one event to the matching handler of the scheduler."""
-    sdk = scheduler._sprint
+    sdk = scheduler._tasksprint
     sdk.now_ms = event.get("now", sdk.now_ms)
     sdk.answers.begin(event["seq"])
     kind = event["event"]
@@ -359,7 +359,7 @@ def deliver(scheduler: Scheduler, event: dict[str, Any]) -> None:
 
 
 def _deliver_outcome(scheduler: Scheduler, event: dict[str, Any]) -> None:
-    sdk = scheduler._sprint
+    sdk = scheduler._tasksprint
     number = event["task"]
     if number in sdk.killed:
         sdk.killed.discard(number)
@@ -381,7 +381,7 @@ def _deliver_group(scheduler: Scheduler, group: Group) -> None:
     """
     if group.waiting:
         return
-    answers = scheduler._sprint.answers
+    answers = scheduler._tasksprint.answers
     for number in sorted(group.held):
         answers.cause = number
         _call_outcome_handler(scheduler, group.held.pop(number))
@@ -389,7 +389,7 @@ def _deliver_group(scheduler: Scheduler, group: Group) -> None:
 
 
 def _call_outcome_handler(scheduler: Scheduler, event: dict[str, Any]) -> None:
-    if scheduler._sprint.answers.finished:
+    if scheduler._tasksprint.answers.finished:
         return
     task = Task(event["task"], event["name"])
     if event["event"] == "task_done":

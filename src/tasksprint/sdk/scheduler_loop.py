@@ -42,8 +42,8 @@ def serve(kind: type[Scheduler]) -> None:
 def create_scheduler(kind: type[Scheduler], seed: int, write: Callable[[str], None]) -> Scheduler:
     """Instantiate a scheduler class. The scheduler outputs its decisions by calling `write` with lines of JSON."""
     scheduler = kind.__new__(kind)
-    scheduler._sprint.seed = seed
-    scheduler._sprint.answers = Answers(write)
+    scheduler._tasksprint.seed = seed
+    scheduler._tasksprint.answers = Answers(write)
     scheduler.__init__()  # type: ignore[misc]
     return scheduler
 
@@ -66,7 +66,7 @@ def answer(scheduler: Scheduler, events: list[dict[str, Any]]) -> None:
         about = f" (task {event['task']}, {event['name']})" if "task" in event else ""
         where = f"{type(scheduler).__name__}.{event['event']} raised at event {event['seq']}{about}"
         raise HandlerFailed(f"{where}:\n{format_error(error)}") from None
-    scheduler._sprint.answers.answer(events[-1]["seq"])
+    scheduler._tasksprint.answers.answer(events[-1]["seq"])
 
 
 def saved(scheduler: Scheduler) -> str:

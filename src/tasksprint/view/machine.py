@@ -57,7 +57,7 @@ from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.view.state import snapshot
 from tasksprint.view.state.cluster_state import NO_JOB, ApplyError, Changed, ClusterState, Corrupt, News
 from tasksprint.view.state.records import DONE, Client, Event, JobState
-from tasksprint.view.tasks import dependencies, reports, time_limits
+from tasksprint.view.tasks import dependencies, expiring_clients, reports
 
 HOLDERS_LISTED = 3  # The maximum number of clients that are listed as holding one output.
 # The cost of replaying a log entry counts as this many state changes, in addition to the changes that the entry makes.
@@ -535,5 +535,5 @@ HANDLERS: dict[type[AnyOperation], Callable[[ClusterState, Any], None]] = {
     RemoveJob: jobs.remove,
     KeepRule: retained_outputs.set_rule,
     Printed: printed,
-    Replaceable: time_limits.mark_replaceable,
+    Replaceable: expiring_clients.mark_replaceable,
 }

@@ -470,7 +470,7 @@ class Drain(Operation, tag="drain", frozen=True, gc=False):
 
 
 class Replaceable(Operation, tag="replaceable", frozen=True, gc=False):
-    """Records that an autoscaler could soon replace these clients with new ones (see tasks/time_limits.py)."""
+    """Records that an autoscaler could soon replace these clients with new ones (see tasks/expiring_clients.py)."""
 
     clients: list[str]
 

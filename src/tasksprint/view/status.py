@@ -37,7 +37,7 @@ from tasksprint.view.state.records import (
     QueueKey,
     Task,
 )
-from tasksprint.view.tasks import time_limits, vote_status, vote_tally
+from tasksprint.view.tasks import expiring_clients, vote_status, vote_tally
 from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, STALL_REMEDY, Obstacle, call_label, lacks_sandbox
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
@@ -244,7 +244,7 @@ def unplaceable(state: ClusterState, job: JobState) -> list[Task]:
         others.setdefault(task_queues.need_of(task), task)
     for key in keys:
         others.pop(key.need, None)
-    unmet = [task for task in islice(others.values(), NEEDS_SHOWN) if all(time_limits.refusals(state, job, task))]
+    unmet = [task for task in islice(others.values(), NEEDS_SHOWN) if all(expiring_clients.refusals(state, job, task))]
     return queued + unmet + vote_status.stuck_tasks(state, job)[:NEEDS_SHOWN]
 
 
@@ -294,7 +294,7 @@ def restart_text(job: JobState, task: Task) -> str:
     if task.is_suspect:
         return f"has lost {CLIENT_DEATHS} clients, and fails unless one of them comes back in time: {STALL_REMEDY}"
     if task.number in job.cut_off:
-        return time_limits.restart_text(job, task.number)
+        return expiring_clients.restart_text(job, task.number)
     left = CLIENT_DEATHS - task.deaths
     more = f"{left} more do" if left > 1 else "one more does"
     if task.absent:
@@ -384,7 +384,7 @@ def explain(state: ClusterState, job: JobState, number: int, starting: Collectio
         attempts = [explain_attempt(state, job, task, one, starting) for one in task.attempts]
         votes = vote_status.text(state, task)
         after = rerun_text(task) + (votes and f"; {votes}") + backoff_text(state, job)
-        after += f"; it {time_limits.restart_text(job, number)}" if number in job.cut_off else ""
+        after += f"; it {expiring_clients.restart_text(job, number)}" if number in job.cut_off else ""
         return Explanation(f"{name} is ", attempts, after, number)
     code, text = obstacle(state, job, task)
     if code is not Obstacle.BUSY:
@@ -502,7 +502,7 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
             return Obstacle.NO_CLIENT, "no client with slots is alive"
         needed = needs(task.spec.cores, task.spec.labels, task.spec.memory)
         return Obstacle.NO_SUITABLE_CLIENT, f"no live client has what it needs: {needed}{lacking(state, task)}"
-    if time_limits.is_refused_by_all(state, job, task):
+    if expiring_clients.is_refused_by_all(state, job, task):
         return Obstacle.TIME_LIMIT, "it waits for a new allocation, because the present ones end too soon for it"
     if task_queues.held_back(job):
         if job.spec.caller:

@@ -65,7 +65,7 @@ class Obstacle(StrEnum):
 
 
 def split_failure(error: str) -> tuple[str, str]:
-    """Return the kind and the description of a failed task's error, undoing the format of `tasks.try_failed`.
+    """Return the kind and the description of a failed task's error, undoing the format of `retries.try_failed`.
 
     The error is part of the replicated state, so its format is the same in every release. The kind is a code such as
     "timeout" or "crash" (see `operations.Failed`).

@@ -2,10 +2,10 @@
 
 - `node` is the program, and `process` applies the caller's context to the worker process.
 - `running` has `report`, `checkpoint` and `restored` for the running call, and `report_values` encodes a report.
-- `inner` runs nested calls, which a call submits to an Executor.
-- `outputs` makes the files that a call writes part of its result.
+- `nested_calls` runs the calls that a call submits to an Executor.
+- `directory` gives a call its copy of the script's directory.
 - `local_caller` holds what the nodes of a local cluster share with the caller, and `lifecycle` ends a worker cleanly.
-- `pickling`, `caller_code`, `map`, `actors` and `integrations` are the counterparts of the packages in `executor`.
+- `caller_code`, `map`, `actors` and `integrations` are the counterparts of the packages in `executor`.
 
 Pickles are loaded only here and in the caller's process. Whatever a function does, its node either replies or exits. An
 exception reaches the caller with its original type. Pickles refer to the classes and functions of this package by the

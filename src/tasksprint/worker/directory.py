@@ -16,12 +16,12 @@ from time import monotonic
 from typing import IO, TYPE_CHECKING, Any
 
 from tasksprint.limits import FILE_FRESH_MS, KIB, REHASHED_BYTES_PER_MS
+from tasksprint.pickling import call_inputs, file_memory, unpickling
 from tasksprint.sdk.files import File
 from tasksprint.trees import sharing
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.sharing import NeedsCopy
 from tasksprint.worker.file_requests import FILES, NEEDS_COPY, PASSED, WROTE, LayerSource, Request
-from tasksprint.worker.pickling import file_memory, given, unpickling
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -297,12 +297,12 @@ class _LazySource:
         if isinstance(self._source, str):
             return a2b_base64(self._source)
         if isinstance(self._source, int):
-            return os.fspath(given.piece(self._source))
-        return b"".join(pickle.loads(given.raw(each)[0]) for each in self._source)
+            return os.fspath(call_inputs.piece(self._source))
+        return b"".join(pickle.loads(call_inputs.raw(each)[0]) for each in self._source)
 
 
 def _packs(numbers: Iterable[int]) -> list[Pack]:
     from tasksprint.trees.packs import Pack
 
-    pieces = filter(None, map(given.piece, numbers))
+    pieces = filter(None, map(call_inputs.piece, numbers))
     return [Pack(a2b_base64(each) if isinstance(each, str) else os.fspath(each)) for each in pieces]

@@ -8,13 +8,13 @@ from __future__ import annotations
 import os
 import time
 
+from tasksprint.pickling import call_inputs
 from tasksprint.sdk import inheritance
-from tasksprint.worker.pickling import given
 
 
 def apply(upload: int) -> None:
     """Apply the uploaded result of `ScriptVariables.changes`, except where this machine has its own value."""
-    changes, _salt = given.result(upload)
+    changes, _salt = call_inputs.result(upload)
     # The client sets these. They are not inherited, even if a value happens to equal the script's first one.
     assigned = [*inheritance.THREADS, *(["CUDA_VISIBLE_DEVICES"] if inheritance.ASSIGNED_GPUS in os.environ else [])]
     for name, (first, value) in changes.items():

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.worker.pickling.layout import is_atom, signature
+from tasksprint.pickling.layout import is_atom, signature
 
 TEXT_SHARE = 11  # If a record is too large, each of its strings is cut to this fraction of the limit, in characters.
 

@@ -13,21 +13,23 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from tasksprint.basics import process_role
+from tasksprint.pickling import blobs, by_value, call_inputs, file_memory, notices, result_files, scripts_paths
 from tasksprint.sdk import File, Node, seeding, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 from tasksprint.sdk.machine_faults import CLIENT_SETTING, Unfit, advice, is_full, is_out_of_space, is_unfit
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.sharing import NeedsCopy
-from tasksprint.worker import inner, result_pieces, running, variables
+from tasksprint.worker import nested_calls, result_pieces, running, variables
 from tasksprint.worker.actors import steps
 from tasksprint.worker.caller_code import receiver
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.main import ResultPickler, dumps_error
 from tasksprint.worker.caller_code.user_code import UNPACKED
+from tasksprint.worker.current_call import current
 from tasksprint.worker.directory import probe
 from tasksprint.worker.file_requests import FILES, PASSED, Request
 from tasksprint.worker.map import range_journal, ranges
-from tasksprint.worker.pickling import blobs, by_value, file_memory, given, notices, result_files, scripts_paths
 from tasksprint.worker.process import InitializerFailed, Worker
 
 if TYPE_CHECKING:
@@ -82,10 +84,10 @@ class Calls(Node):
     """The node program of an Executor. Each task runs one call, or a *range*: a batch of short calls from a `map`."""
 
     def __init__(self) -> None:
-        given.is_node = True
-        given.work = self._sprint  # An actor's imports and initializer may use an Executor before its first step.
+        process_role.is_worker = True
+        current.task = self._tasksprint  # An actor's imports and initializer may use an Executor before its first step.
         self._process = os.getpid()
-        self._worker = Worker(self._sprint)
+        self._worker = Worker(self._tasksprint)
         self._is_legacy = False  # Legacy: true if the current call is in the format of release 0.2.
         self._is_first_item = False
         self._invoke: Callable[..., Any] | None = None
@@ -144,7 +146,7 @@ class Calls(Node):
             prints: Whether the output goes through the client even on a local cluster.
             quiet: Whether the output goes only to the job's log.
             durable: Whether another script may read the result.
-            is_nested: Whether the task runs a group of nested calls, with the `arguments` of `inner.run_group`.
+            is_nested: Whether the task runs a group of nested calls, with the `arguments` of `nested_calls.run_group`.
             nested_slots: How many nested calls the cluster can run at once, or 0 if they must run in this process.
             data: If set, the task runs no call and only returns this blob.
             short_s: If the call returns within this time, the result includes its duration as "took_s". The result of a
@@ -169,40 +171,40 @@ class Calls(Node):
         if data:
             return {"value": self._file(*blobs.unpacked(data), [])}
         if is_lease:
-            saved = self._sprint.restored or b""
+            saved = self._tasksprint.restored or b""
             saved = Path(saved).read_bytes() if isinstance(saved, File) else saved
             return {"value": self._piece(blobs.LAPSED, pickle.dumps(saved), [])}
         if journals is not None:
             return self._read_journals(journals)
         if probes:
-            return probe(Scope(*pickle.loads(a2b_base64(probes))), self._sprint.job_folder)
+            return probe(Scope(*pickle.loads(a2b_base64(probes))), self._tasksprint.job_folder)
         worker, local, self._is_legacy = self._worker, self._worker.local, not context and step is None
         worker.request = files
-        if local is not None and not local.may_start(gate, self._sprint.task):
+        if local is not None and not local.may_start(gate, self._tasksprint.task):
             raise TaskFailed("cancelled")
         worker.output.begin(has_option=prints, is_quiet=quiet)
         if step is not None:
             return self._run_step(step, inputs, given_by, python, durable)
         call = None
-        given.begin(self._sprint)  # An import or the initializer may use an Executor too.
+        current.begin(self._tasksprint)  # An import or the initializer may use an Executor too.
         try:
             _check_python(python)
-            given.take(dict(zip(given_by, inputs, strict=True)) | _by_number(inline))
+            call_inputs.take(dict(zip(given_by, inputs, strict=True)) | _by_number(inline))
             if context:
                 worker.prepare(context, script)
             else:
                 self._legacy.prepare(modules, preparation or {}, authkey)
             if seeding.users_seeds.modules:  # The initializer has just seeded them.
                 seeding.users_seeds.mix_into_tasks()
-                self._sprint._seed(self._sprint.seed)
-            spreads = 0 if self._sprint.is_rerun else nested_slots  # The script has forgotten a call that had ended.
+                self._tasksprint._seed(self._tasksprint.seed)
+            spreads = 0 if self._tasksprint.is_rerun else nested_slots  # The script has forgotten an ended call.
             if journal:
                 return self._run_range(function, arguments, spreads, (journal, limit_s), copies_checkpoints)
             began_s = monotonic()
-            call = running.begin(self._sprint, refusal=NO_CHECKPOINTS if voted else "")
+            call = running.begin(self._tasksprint, refusal=NO_CHECKPOINTS if voted else "")
             call.earlier = worker.load(checkpoint, is_plain=True) if checkpoint else b""
             called, positional, named = self._load(None if is_nested else function, arguments)
-            given.begin(self._sprint, spreads)
+            current.begin(self._tasksprint, spreads)
             dumps = partial(self._pickled_value, called=called, durable=durable)
             pieces = result_pieces.current = result_pieces.Pieces(dumps, self._file)
             if worker.files is not None:
@@ -210,8 +212,8 @@ class Calls(Node):
                 call.files = worker.files
                 worker.check_paths(called, positional, named)
             value = called(*positional, **named)
-            if given.current_calls is not None:
-                given.current_calls.complete(value)
+            if current.nested is not None:
+                current.nested.complete(value)
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
             written = {} if worker.files is None or is_nested else worker.files.pieces(is_repeated=voted or is_cached)
@@ -220,7 +222,7 @@ class Calls(Node):
             else:
                 value = worker.with_notices(value)
             pickled, buffers = self._pickled_result(value, called, durable)
-            result = {"value": result_files.of_value(self._sprint, pickled, buffers)}
+            result = {"value": result_files.of_value(self._tasksprint, pickled, buffers)}
             if is_cached and FILES in written and isinstance(result["value"], str):
                 # The cache would otherwise keep only the value, in the log.
                 result["value"] = self._file(blobs.VALUE, pickled, buffers)
@@ -255,7 +257,7 @@ class Calls(Node):
         """Run a step of the actor or stream that this node belongs to. Its first inputs come from the previous step."""
         file_memory.may_map = False
         chain = inputs[: len(inputs) - len(given_by)]
-        given.take(dict(zip(given_by, inputs[len(chain) :], strict=True)) | _by_number(step.get("inline")))
+        call_inputs.take(dict(zip(given_by, inputs[len(chain) :], strict=True)) | _by_number(step.get("inline")))
         try:
             _check_python(python)
             if (directory := self._worker.directory) is not None and self._worker.request is not None:
@@ -296,11 +298,11 @@ class Calls(Node):
             return self._pickled_error(_explained(error), durable)
 
         return steps.NodeServices(
-            self._sprint, self._worker, self._piece, self._pickled_result, pickled_error, self._blames_machine
+            self._tasksprint, self._worker, self._piece, self._pickled_result, pickled_error, self._blames_machine
         )
 
     def _blames_machine(self, error: BaseException) -> bool:
-        folder, directory = self._sprint.job_folder, self._worker.directory
+        folder, directory = self._tasksprint.job_folder, self._worker.directory
         is_copy = directory is not None and directory.is_mounted
         return is_unfit(error, folder) or (is_copy and is_out_of_space(error) and is_full(folder))
 
@@ -311,7 +313,7 @@ class Calls(Node):
     def _load(self, function: Blob | None, arguments: Blob) -> tuple[Callable[..., Any], Any, dict[str, Any]]:
         """Unpickle the function and its arguments. Each call gets a fresh copy of a bound method or closure."""
         load = self._legacy.load_function if self._is_legacy else self._worker.load
-        called = inner.run_group if function is None else load(function)
+        called = nested_calls.run_group if function is None else load(function)
         positional, named = self._worker.load(arguments)
         return called if self._invoke is None else partial(self._invoke, called), positional, named
 
@@ -340,8 +342,8 @@ class Calls(Node):
 
     def _raised(self, error: BaseException, retries: int, durable: bool) -> dict[str, Any]:
         self.mark_uncacheable()
-        is_returned = isinstance(error, given.InputFailed) and error.error is None
-        if is_returned or (isinstance(error, NeedsCopy) and not (self._worker.is_named or self._sprint.is_rerun)):
+        is_returned = isinstance(error, call_inputs.InputFailed) and error.error is None
+        if is_returned or (isinstance(error, NeedsCopy) and not (self._worker.is_named or self._tasksprint.is_rerun)):
             return {"value": blobs.text(blobs.RETURNED, pickle.dumps(None)), "raised": True}
         kind = blobs.ERROR
         if isinstance(error, InitializerFailed) and error.__cause__ is not None:
@@ -350,8 +352,8 @@ class Calls(Node):
         if self._blames_machine(error):
             self.mark_unfit(f"{type(error).__name__}: {error}")
             if is_out_of_space(error):  # The caller gets this exception if no other client can run the call.
-                error.add_note(advice(self._sprint.job_folder, CLIENT_SETTING))
-        if kind == blobs.ERROR and self._sprint.tries < retries:
+                error.add_note(advice(self._tasksprint.job_folder, CLIENT_SETTING))
+        if kind == blobs.ERROR and self._tasksprint.tries < retries:
             variables.on_raised()
             self._announce_retry()
             raise TaskFailed(describe_error(error)[0]) from None
@@ -359,11 +361,11 @@ class Calls(Node):
 
     def _announce_retry(self) -> None:
         """Tell the script that a call which has called actors has raised an exception, and so may be retried."""
-        if given.sender_run is not None and not self._sprint.unfit:
-            given.sender_run.report_exception()
+        if current.sender_run is not None and not self._tasksprint.unfit:
+            current.sender_run.report_exception()
 
     def _pickled_error(self, error: BaseException, durable: bool) -> bytes:
-        if isinstance(error, given.InputFailed):
+        if isinstance(error, call_inputs.InputFailed):
             raised = error.error
         elif self._is_legacy:
             raised = (self._legacy.dumps_error(error), *describe_error(error))
@@ -372,7 +374,7 @@ class Calls(Node):
             what, trace = describe_error(error)
             raised = (dumps_error(error, outlives_caller=durable), what, trace + self._worker.advice_for(error))
         # The task log shows the call's exception. For a task that runs many calls, it shows the first exception.
-        self._sprint.raised = self._sprint.raised or "\n".join(raised[1:])
+        self._tasksprint.raised = self._tasksprint.raised or "\n".join(raised[1:])
         return pickle.dumps(raised)
 
     def _run_range(
@@ -381,7 +383,7 @@ class Calls(Node):
         items = zip(*self._worker.load(arguments), strict=True)
         copies = ranges.FunctionCopies(partial(self._worker.load, function))
         began_s, self._is_first_item = monotonic(), True
-        call = running.begin(self._sprint, is_muted=True)
+        call = running.begin(self._tasksprint, is_muted=True)
         path = self._journal_path(as_range[0])
         call.copy_path = range_journal.checkpoint_path(path) if copies_checkpoints else ""
         with closing(range_journal.Journal(path, as_range[1])) as journal:
@@ -405,17 +407,17 @@ class Calls(Node):
         outputs = self._worker.files
         call.begin_range_item(seed)
         try:
-            self._sprint._seed(seed)
+            self._tasksprint._seed(seed)
             called = copies.take()
             positional = arguments if isinstance(arguments, tuple) else self._worker.load(arguments)[0]
-            given.begin(self._sprint, spreads)
+            current.begin(self._tasksprint, spreads)
             if outputs is not None:
                 outputs.begin()
                 call.files = outputs
                 self._worker.check_paths(called, positional, None)
             value = called(*positional) if self._invoke is None else self._invoke(called, *positional)
-            if given.current_calls is not None:
-                given.current_calls.complete(value)
+            if current.nested is not None:
+                current.nested.complete(value)
             if os.getpid() != self._process:
                 os._exit(0)
             self._worker.check_return()
@@ -466,4 +468,4 @@ class Calls(Node):
         return self._file(kind, pickled, buffers, name)
 
     def _file(self, kind: str, pickled: bytes, buffers: blobs.Buffers, name: str = "value") -> File:
-        return result_files.write(self._sprint, name, kind, pickled, buffers)
+        return result_files.write(self._tasksprint, name, kind, pickled, buffers)

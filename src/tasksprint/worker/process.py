@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.basics import refusals
+from tasksprint.pickling import blobs, call_inputs, exceptions, notices, shared_memory
 from tasksprint.sdk import inheritance
 from tasksprint.trees.scope import Scope
 from tasksprint.worker import leaks, lifecycle, settings, variables
@@ -27,11 +28,11 @@ from tasksprint.worker.caller_code.main import install_main
 from tasksprint.worker.caller_code.receiver import Host, StateReceiver, receiver_for
 from tasksprint.worker.caller_code.spawn import SpawnReceiver
 from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.current_call import current
 from tasksprint.worker.directory import ScriptDirectory
 from tasksprint.worker.file_requests import Request
 from tasksprint.worker.output import Output
 from tasksprint.worker.packages import plan
-from tasksprint.worker.pickling import blobs, exceptions, given, notices, shared_memory
 from tasksprint.worker.unshared_files import UnsharedFiles
 
 if TYPE_CHECKING:
@@ -261,7 +262,7 @@ class Worker:
                 name=error.name,
             )
             raise refusals.marked(missing) from None
-        except (MemoryError, given.InputFailed, plan.NotInstalled):
+        except (MemoryError, call_inputs.InputFailed, plan.NotInstalled):
             raise
         except (Exception, SystemExit) as error:  # Unpickling runs user code, which may raise anything.
             if refusals.MARK in vars(error):
@@ -364,7 +365,7 @@ class Worker:
             lifecycle.finish()
         self.output.flush()
 
-    def _set_up(self, setup: Setup, packages: plan.Plan) -> None:
+    def _set_up(self, setup: Setup, packages: plan.PackagePlan) -> None:
         self._caller, self._environment = setup.caller, setup.environment
         notices.caller = setup.caller
         if setup.reads_output:
@@ -384,14 +385,14 @@ class Worker:
             self._filters_warnings = True
         self._loggers.apply(setup.loggers, setup.custom_loggers, setup.logging_disabled, self.output.handler_maker())
 
-    def install(self, packages: plan.Plan) -> Callable[[], None]:
+    def install(self, packages: plan.PackagePlan) -> Callable[[], None]:
         """Provide the packages, and return what passes them on to child processes. A failure fails all later calls."""
         if packages.installs or packages.contents:
             from tasksprint.worker.caller_code.requirements import provide, user_folder
 
             try:
                 home = user_folder(self._base_environment)
-                provided = provide(packages, home, Path(self._folder), _archive_part, given.work.job_folder)
+                provided = provide(packages, home, Path(self._folder), _archive_part, current.task.job_folder)
             except plan.NotInstalled as error:
                 self._failure = error
             else:
@@ -424,7 +425,7 @@ class Worker:
 
 def _read(blob: Blob) -> Any:
     if isinstance(blob, int):
-        return given.result(blob)
+        return call_inputs.result(blob)
     if blob.startswith(blobs.LOCATION):
         return blobs.read_location(blob, own=True)
     if blob.startswith(blobs.PATH):
@@ -437,7 +438,7 @@ def _error_for_path(path: str, reason: str) -> Exception:
 
 
 def _archive_part(number: int) -> bytes:
-    part: bytes = pickle.loads(given.raw(number)[0])
+    part: bytes = pickle.loads(call_inputs.raw(number)[0])
     return part
 
 

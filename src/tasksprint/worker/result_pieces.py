@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.limits import LINE_BYTES
+from tasksprint.pickling import blobs
 from tasksprint.sdk.files import File
-from tasksprint.worker.pickling import blobs
 
 # Small pieces share one line of the node's protocol. Once they total this many characters, the rest become files.
 TEXT_CHARS = LINE_BYTES // 4

@@ -22,13 +22,14 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from tasksprint.pickling import blobs, by_value
 from tasksprint.sdk import machine_faults, seeding
 from tasksprint.sdk.files import File
 from tasksprint.trees.scope import is_below_any
 from tasksprint.worker import report_values
 from tasksprint.worker.caller_code.main import ResultPickler
+from tasksprint.worker.current_call import current
 from tasksprint.worker.directory import ScriptDirectory
-from tasksprint.worker.pickling import blobs, by_value, given
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -195,7 +196,7 @@ class RunningCall:
             return
         files = None if self.files is None else self.files.for_checkpoint()
         saved = (
-            state, self._item, given.nested_count, self.report_count, list(self._last_reports),
+            state, self._item, current.nested_count, self.report_count, list(self._last_reports),
             *((None, b"") if files is None else (pickle.PickleBuffer(files), blobs.checksum(files, []))),
             self._section.number, self._section.sites, seeding.drawn_states(), self._range_item,
         )  # fmt: skip
@@ -243,7 +244,7 @@ class RunningCall:
             seeding.continue_from(saved.generators)
         self._restored_place, self._has_resumed = place, True
         self._section.resume(saved.sites)
-        given.nested_count = max(given.nested_count, saved.nested_calls)
+        current.nested_count = max(current.nested_count, saved.nested_calls)
         if saved.report_count > self.report_count:
             missed = saved.last_reports[self.report_count - saved.report_count :]
             self.report_count = saved.report_count - len(missed)

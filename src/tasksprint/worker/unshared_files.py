@@ -18,10 +18,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.basics.refusals import refusal
+from tasksprint.pickling import layout, unpickling
 from tasksprint.trees.paths_in_values import absolute_paths_in
 from tasksprint.trees.scope import is_below_any
 from tasksprint.worker.caller_code.user_code import REMEDY, UserCode
-from tasksprint.worker.pickling import layout, unpickling
 
 if TYPE_CHECKING:
     from tasksprint.trees.watcher import Watcher

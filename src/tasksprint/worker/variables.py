@@ -15,8 +15,8 @@ from types import FrameType
 from typing import Any
 
 from tasksprint.basics.refusals import refusal
-from tasksprint.worker.pickling import given
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
+from tasksprint.pickling import call_inputs
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
 
 CHECKSUM_BYTES = 4
 GO_BETWEENS = ("os", "collections.abc", "_collections_abc", "posixpath")  # The last is for `expandvars`.
@@ -42,7 +42,7 @@ def checksum(name: bytes) -> bytes:
 
 def apply(assigned: Mapping[str, str | None] | int, unsent: bytes) -> None:
     """Apply the script's `Variables`. A number is that of the upload with the assigned ones."""
-    values = given.result(assigned)[0] if isinstance(assigned, int) else assigned
+    values = call_inputs.result(assigned)[0] if isinstance(assigned, int) else assigned
     for name, value in values.items():
         if value is None:
             os.environ.pop(name, None)

@@ -12,8 +12,8 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed
 from tasksprint.executor.actors.letters import Letters
+from tasksprint.worker.current_call import current
 from tasksprint.worker.letters import mailbox, sending
-from tasksprint.worker.pickling import given
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +68,7 @@ def test_a_method_is_a_function_and_its_future_is_awaitable(ex):
 def test_a_call_knows_the_grace_time_once_its_first_letter_is_accepted(cluster):
     def read_grace(counter):
         counter.get()
-        return float((mailbox.folder_of(given.work) / sending.GRACE).read_bytes())
+        return float((mailbox.folder_of(current.task) / sending.GRACE).read_bytes())
 
     with cluster.executor(grace_s=900) as ex:
         assert ex.submit(read_grace, ex.actor(Counter)).result() == 900

@@ -13,8 +13,8 @@ from tests.waiting import wait_until
 from tasksprint import Cluster, Executor, Pool
 from tasksprint.dashboard import timeline
 from tasksprint.legacy.worker.files_0_6 import working_directory
+from tasksprint.pickling import notices
 from tasksprint.trees.survey import Survey
-from tasksprint.worker.pickling import notices
 
 SIZE = "fifty-five thousand"
 

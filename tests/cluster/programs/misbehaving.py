@@ -42,14 +42,14 @@ class MisbehavingNode(Node):
             time.sleep(1)
 
     def prints_garbage(self):
-        os.write(self._sprint._writer, b"\x00\xff garbage {{{\n")
+        os.write(self._tasksprint._writer, b"\x00\xff garbage {{{\n")
         time.sleep(60)
 
     def writes_a_gigabyte(self):
         block = b"x" * (1 << 20)
         for _ in range(1024):
-            os.write(self._sprint._writer, block)
-        os.write(self._sprint._writer, b"\n")
+            os.write(self._tasksprint._writer, block)
+        os.write(self._tasksprint._writer, b"\n")
 
     def raises(self):
         raise ValueError("the task does not like its input")

@@ -9,7 +9,7 @@ from tests.coordinator.harness import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.coordinator.requests import requests
+from tasksprint.coordinator.requests import job_watches
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.view.client_changes import Assign
 from tasksprint.view.machine import Machine
@@ -191,7 +191,7 @@ def test_an_error_while_building_a_job_update_ends_only_that_watch(monkeypatch: 
     cluster.submit(leader)
     number = state(leader, JOB_ID).changed
     assert not cluster.tell(leader, wire.WatchJob(4, JOB_ID, number + 100), COMMAND)
-    monkeypatch.setattr(requests, "JobUpdate", None)
+    monkeypatch.setattr(job_watches, "JobUpdate", None)
     cluster.later(1_000)
     answers = [message for message in cluster.heard[leader.id, COMMAND] if isinstance(message, wire.Answer)]
     assert [answer.request for answer in answers] == [4]

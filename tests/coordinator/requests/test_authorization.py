@@ -11,7 +11,8 @@ from tests.view.stage import ViewHarness, spec
 from tasksprint.coordinator.requests.authorization import admitted
 from tasksprint.coordinator.requests.ended_jobs import answer, keep
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import NOTHING, operation_of, request_error, status_answer
+from tasksprint.coordinator.requests.status_queries import status_answer
+from tasksprint.coordinator.requests.submitter_requests import NOTHING, operation_of, request_error
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.view.operations import CancelJob
 from tasksprint.wire import messages as wire

@@ -10,7 +10,8 @@ from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.coordinator.requests.callers import HOLDER_SILENT_MS, HUNG_UP_MAX_MS, HUNG_UP_MS
+from tasksprint.coordinator.requests.callers import HOLDER_SILENT_MS
+from tasksprint.coordinator.requests.dead_callers import HUNG_UP_MAX_MS, HUNG_UP_MS
 from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, pack_actions
 from tasksprint.wire import messages as wire
 

@@ -9,8 +9,10 @@ import pytest
 from tests.view.stage import ViewHarness, task
 
 from tasksprint.coordinator.requests.ended_jobs import answer, keep
+from tasksprint.coordinator.requests.job_watches import job_update
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import job_update, read, request_error
+from tasksprint.coordinator.requests.status_queries import read
+from tasksprint.coordinator.requests.submitter_requests import request_error
 from tasksprint.view.jobs import jobs
 from tasksprint.view.operations import CancelJob, Collected, Finish
 from tasksprint.wire.messages import Answer, CollectedRequest, JobUpdate, StatusRequest, WatchJob

@@ -10,7 +10,7 @@ from tests.view.stage import ViewHarness, task
 
 from tasksprint.cli.jobs.tables import job_row
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import status_answer
+from tasksprint.coordinator.requests.status_queries import status_answer
 from tasksprint.view.operations import CancelJob, Finish, SetTimer, StartTask
 from tasksprint.wire.messages import StatusRequest
 from tasksprint.wire.scaling import ScalingStatus

@@ -12,8 +12,10 @@ from tests.coordinator.scheduler_harness import JOB, SchedulerHarness, start
 from tasksprint import limits
 from tasksprint.coordinator.core.effects import AskEnded
 from tasksprint.coordinator.requests.callers import Callers
+from tasksprint.coordinator.requests.held_requests import HeldRegistration, HeldRequests, cut
+from tasksprint.coordinator.requests.job_watches import JobWatches
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import HeldRegistration, HeldRequests, cut, status_answer
+from tasksprint.coordinator.requests.status_queries import status_answer
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import Identity
 from tasksprint.view.client_changes import AnyChange, Assign
@@ -49,14 +51,15 @@ class RequestHarness:
         self.sent: list[tuple[int, FromCoordinator]] = []
         self.now_ms = 1_000
         send = lambda link, message: self.sent.append((link, message))  # noqa: E731
-        self.waiting = HeldRequests(send, Callers(self, send, lambda operation, after: None))
+        effects, callers = [], Callers(self, send, lambda operation, after: None)
+        self.waiting = HeldRequests(send, callers, JobWatches(send, effects), effects)
 
     def take_sent(self) -> list[tuple[int, FromCoordinator]]:
         sent, self.sent = self.sent, []
         return sent
 
     def watch(self, link: int, known: int, job_id: str = JOB_ID, first: int = 0) -> None:
-        self.waiting.watch(self.machine, link, WatchJob(link, job_id, known, first), self.now_ms)
+        self.waiting.watches.watch(self.machine, link, WatchJob(link, job_id, known, first), self.now_ms)
 
     def client_changed(self, client: str = "c1") -> None:
         self.waiting.client_changed(self.machine, client)
@@ -162,7 +165,7 @@ def test_a_watch_gets_progress_at_the_next_tick_and_the_end_immediately() -> Non
     harness.bench.decide((2, start(1)))
     harness.waiting.job_changed(harness.machine, harness.bench.job)
     assert not harness.take_sent()
-    harness.waiting.answer_watches(harness.machine)
+    harness.waiting.watches.answer_watches(harness.machine)
     assert [(link, sent.started) for link, sent in harness.take_sent()] == [(1, 1), (2, 1)]  # type: ignore[union-attr]
     harness.watch(1, harness.bench.job.changed)
     harness.bench.join()
@@ -170,7 +173,7 @@ def test_a_watch_gets_progress_at_the_next_tick_and_the_end_immediately() -> Non
     harness.waiting.job_changed(harness.machine, harness.bench.job)
     ((_, sent),) = harness.take_sent()
     assert isinstance(sent, JobUpdate) and (sent.state, sent.values) == ("finishing", b"1")
-    harness.waiting.answer_watches(harness.machine)
+    harness.waiting.watches.answer_watches(harness.machine)
     assert not harness.take_sent()
 
 
@@ -187,7 +190,7 @@ def test_a_watch_goes_to_the_archive_for_an_unknown_job_and_expires_for_an_uncha
     harness.waiting.expire(harness.machine, harness.now_ms + limits.POLL_HELD_MS - 1)
     assert not harness.take_sent()
     harness.waiting.expire(harness.machine, harness.now_ms + limits.POLL_HELD_MS)
-    assert len(harness.take_sent()) == 1 and not harness.waiting.watches
+    assert len(harness.take_sent()) == 1 and not harness.waiting.watches.watches
 
 
 def test_an_ended_job_shows_its_error_and_no_values() -> None:
@@ -234,7 +237,7 @@ def test_losing_the_leadership_returns_each_waiting_connection_once() -> None:
         harness.watch(link, 10_000)
     harness.watch(5, 10_000)
     assert sorted(harness.waiting.drop_all()) == [5, 6, 7]
-    assert not harness.waiting.watches and not harness.waiting.registering
+    assert not harness.waiting.watches.watches and not harness.waiting.registering
 
 
 def test_status_queries_are_validated() -> None:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from tests.coordinator.harness import COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint.basics.names import NO_SANDBOX
-from tasksprint.coordinator.requests.requests import status_answer
+from tasksprint.coordinator.requests.status_queries import status_answer
 from tasksprint.limits import WARM_MS
 from tasksprint.view.operations import Finish
 from tasksprint.wire import messages as wire

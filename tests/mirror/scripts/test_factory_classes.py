@@ -4,7 +4,7 @@ import pytest
 from tests.cluster.running import script
 from tests.mirror.refusals import refused
 
-from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
+from tasksprint.pickling.layout import CONTAINER_ITEMS
 
 LAB = """
 LISTED, NAMED = [], {{}}

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 from tests.cluster.running import script
 
-from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
+from tasksprint.pickling.layout import CONTAINER_ITEMS
 
 VALUES = {
     "dict": "{'rate': n}",

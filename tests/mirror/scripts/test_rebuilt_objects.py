@@ -6,7 +6,7 @@ from tests.mirror.refusals import refused
 
 from tasksprint.mirror.copies.hashed_cycles import PARTS_MAX
 from tasksprint.mirror.modules.module_state import DEPTH_MAX
-from tasksprint.worker.pickling.layout import CONTAINER_ITEMS
+from tasksprint.pickling.layout import CONTAINER_ITEMS
 
 SCRIPT = """
 import lab, tasksprint

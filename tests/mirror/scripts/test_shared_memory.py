@@ -7,7 +7,7 @@ from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 from tests.mirror.refusals import refused
 
-from tasksprint.worker.pickling.shared_memory import REMEDY
+from tasksprint.pickling.shared_memory import REMEDY
 
 START = """
 import concurrent.futures, ctypes, mmap, multiprocessing, os, sys, numpy, tasksprint

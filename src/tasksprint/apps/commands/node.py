@@ -71,7 +71,7 @@ class Commands(Node):
             if not self._directory.is_shared(described):
                 if layers is None:
                     return {}
-                with self._sprint.using_disk("copy the working directory"):
+                with self._tasksprint.using_disk("copy the working directory"):
                     copy = self._directory.show(described, layers, inputs)
             folder = described.scope.here if copy is None else copy.local(described.scope.here)
         variables = {**(os.environ if environment is None else environment), **(variables or {})}
@@ -126,7 +126,7 @@ class Commands(Node):
     def _change(self, index: int) -> str | File:
         assert self._directory is not None
         _check_disk(str(self.folder / "change"))
-        with self._sprint.using_disk("store the command's files"):
+        with self._tasksprint.using_disk("store the command's files"):
             return self._directory.change(self.folder / f"change {index}")
 
     def _run(

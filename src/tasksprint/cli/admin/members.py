@@ -1,11 +1,9 @@
-"""The commands `members` and `login`, which manage membership in a long-running cluster."""
+"""The command `members`, which manages the coordinators of a long-running cluster."""
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections import Counter
-from collections.abc import Sequence
 from itertools import accumulate
 
 import click
@@ -15,8 +13,6 @@ from tasksprint.api.admin.members import UNREACHABLE, list_members, remove_membe
 from tasksprint.api.status import Row
 from tasksprint.basics.units import counted
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
-from tasksprint.cli.daemons.join_options import read_token
-from tasksprint.cli.shared_options import addresses_option, parse_addresses
 from tasksprint.limits import ELECTION_MAX_MS, ELECTION_MS
 
 
@@ -109,23 +105,3 @@ def election_time(cluster: ClusterOptions, seconds: float) -> None:
     """Set how long the leader may be silent before a new one is elected. Raise it on a high-latency network."""
     cluster.run(lambda connection: set_election_timeout(connection, round(seconds * 1000)))
     click.echo(f"a leader that is silent for {seconds:g} s will be replaced")
-
-
-@click.command()
-@click.argument("token", metavar="TOKEN")
-@addresses_option("Addresses to try before those in the token, such as the local end of an SSH tunnel.")
-def login(token: str, coordinators: str | None) -> None:
-    """Make the cluster that issued TOKEN the default for your commands.
-
-    TOKEN may also be the name of a file that contains the token, or - for standard input.
-    """
-    cluster, rights = log_in(token, parse_addresses(coordinators, "--coordinators") if coordinators else ())
-    click.echo(f"commands go to cluster {cluster} from now on, {rights}", err=True)
-
-
-def log_in(text: str, through: Sequence[str] = ()) -> tuple[str, str]:
-    """Log in with a token argument, and return the name of its cluster and a description of the user's rights."""
-    token = read_token(text, "submitter", "viewer")
-    asyncio.run(tokens.log_in(token, through))
-    claims = token.claims
-    return token.cluster, "with all rights" if claims.role == "coordinator" else f"as {claims.role} {claims.bearer}"

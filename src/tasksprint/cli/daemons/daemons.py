@@ -415,9 +415,9 @@ def client(
     """
     from tasksprint.client.agent import Agent, Config
     from tasksprint.client.data_dir import known_coordinators
+    from tasksprint.client.host.allocation_end import end_time_s
     from tasksprint.client.host.memory import memory_bytes
     from tasksprint.client.host.processor import processor_kind
-    from tasksprint.client.host.time_limit import end_time_s
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import TooFewGpus, devices
     from tasksprint.storage import StorageError

@@ -123,7 +123,7 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
 
 def _print_call_result(piece: Any) -> None:
     """Print what an Executor call returned or raised. Unpickling is safe, because the call ran on this machine."""
-    from tasksprint.worker.pickling import blobs
+    from tasksprint.pickling import blobs
 
     kind, value = blobs.read_file(piece.path, own=True) if piece.is_file else blobs.read_text(json.loads(piece.read()))
     if kind == blobs.VALUE:

@@ -17,6 +17,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.join_options import interface_host, interface_option, join_option, ports_option
 from tasksprint.cli.shared_options import client_timeout_option
 from tasksprint.deploy import host as hosts
+from tasksprint.deploy import ssh_lease
 from tasksprint.local.errors import LocalError
 
 
@@ -70,8 +71,8 @@ def host(
     if show:
         if not hosts.is_ready(folder):
             raise Failure(f"{folder.name} is not running, or is not ready yet")
-        if hosts.is_leased(folder):
-            hosts.renew_lease(folder)
+        if ssh_lease.is_leased(folder):
+            ssh_lease.renew_lease(folder)
         click.echo(json.dumps(hosts.wait_until_ready(folder)))
         return
     if detach and hosts.has_stopped_daemon(folder):
@@ -82,7 +83,7 @@ def host(
         interface_host(options.interface)  # Fail now, because a host with a shared directory retries its daemons.
     until: hosts.Until | None = None
     if lease_s:
-        hosts.renew_lease(folder)
+        ssh_lease.renew_lease(folder)
         until = partial(_expire, folder, lease_s)
     if autoscale or autoscaled:
         from tasksprint.deploy.slurm import allocation, autoscaler
@@ -94,7 +95,7 @@ def host(
             _run(folder, options, _detach(folder) if detach else ParentPipe(None), until)
             if autoscaled:
                 allocation.clean_up(cluster, folder)
-            if lease_s and not hosts.is_leased(folder):
+            if lease_s and not ssh_lease.is_leased(folder):
                 hosts.delete_folder(folder)
             return
     if not detach:
@@ -106,7 +107,7 @@ def host(
 
 
 async def _expire(folder: Path, lease_s: float) -> None:
-    await hosts.lease_expiry(folder, lease_s)
+    await ssh_lease.lease_expiry(folder, lease_s)
     (folder / "lease").unlink(missing_ok=True)
 
 

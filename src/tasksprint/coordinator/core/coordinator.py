@@ -47,17 +47,13 @@ from tasksprint.coordinator.core.read_index import PendingReads
 from tasksprint.coordinator.core.ticks import Ticks
 from tasksprint.coordinator.core.upgrade import Upgrade
 from tasksprint.coordinator.requests.callers import Callers
-from tasksprint.coordinator.requests.client_requests import Sessions
+from tasksprint.coordinator.requests.client_requests import Sessions, program_part
 from tasksprint.coordinator.requests.guests import check_new_job
+from tasksprint.coordinator.requests.held_requests import HeldRequests
+from tasksprint.coordinator.requests.job_watches import JobWatches
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import (
-    LOGGED,
-    HeldRequests,
-    operation_of,
-    program_part,
-    read,
-    request_error,
-)
+from tasksprint.coordinator.requests.status_queries import read
+from tasksprint.coordinator.requests.submitter_requests import LOGGED, operation_of, request_error
 from tasksprint.coordinator.requests.validation import Refused, check, why_refused
 from tasksprint.coordinator.schedulers.early_event import EarlyEvent
 from tasksprint.coordinator.schedulers.output_replication import SchedulerOutput
@@ -130,7 +126,8 @@ class Coordinator:
         self.schedulers = SchedulerInstances(self.machine, id)
         self.schedulers.handover.takes_guests[id] = takes_guests
         self.now_ms = now_ms
-        self.waiting = HeldRequests(self._send, Callers(self, self._send, self._offer), self.schedulers.effects)
+        callers, watches = Callers(self, self._send, self._offer), JobWatches(self._send, self.schedulers.effects)
+        self.waiting = HeldRequests(self._send, callers, watches, self.schedulers.effects)
         self.upgrade = Upgrade(self.replica)
         self.progress = Progress(
             self.waiting.callers.counts, self.schedulers.handover.barred, self.upgrade.client_releases
@@ -344,7 +341,7 @@ class Coordinator:
         wire.LeaveCluster: lambda self, *args: self._sessions.leave(*args),
         wire.PutProgram: _put_program,
         wire.SubmitJob: _submit,
-        wire.WatchJob: lambda self, *args: self.waiting.watch(self.machine, *args, self.now_ms),
+        wire.WatchJob: lambda self, *args: self.waiting.watches.watch(self.machine, *args, self.now_ms),
         **dict.fromkeys(LOGGED, _job_request),
         wire.StatusRequest: _status,
         wire.ReportScaling: _report_scaling,
@@ -384,7 +381,7 @@ class Coordinator:
 
     def _on_tick_applied(self) -> None:
         self.waiting.heard(self.machine, self.ticks.applied(self.machine))
-        self.waiting.answer_watches(self.machine)
+        self.waiting.watches.answer_watches(self.machine)
         for job in list(self.schedulers.instances):
             self.schedulers.propose(job, self.replica.ballot, idle=True)
 

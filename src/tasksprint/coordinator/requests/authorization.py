@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from tasksprint.coordinator.requests.requests import not_yours
+from tasksprint.coordinator.requests.submitter_requests import not_yours
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.view.client_changes import JobInfo, KeepOutputs
 from tasksprint.view.machine import Machine

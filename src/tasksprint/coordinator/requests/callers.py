@@ -33,6 +33,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from tasksprint import limits
+from tasksprint.coordinator.requests.dead_callers import HUNG_UP_MAX_MS, DeadCallers
 from tasksprint.paxos import Replica
 from tasksprint.view.jobs import withdrawals
 from tasksprint.view.machine import Machine
@@ -40,7 +41,6 @@ from tasksprint.view.operations import (
     GIVEN,
     Adopt,
     AnyOperation,
-    CallerGone,
     Calls,
 )
 from tasksprint.view.results import result_cache
@@ -49,15 +49,7 @@ from tasksprint.view.tasks import restarts
 from tasksprint.view.vocabulary import CALLER_GONE
 from tasksprint.wire import messages as wire
 
-# The time from a caller's disconnect to the end of its job. It is scaled in proportion to the election timeout, since a
-# longer election timeout means that machines are distant or busy.
-HUNG_UP_MS = 2_000
-# The maximum time from a caller's disconnect to the end of its job. A caller that was already silent before the
-# disconnect gets more than HUNG_UP_MS, because a network that has just recovered may have reset the connection.
-HUNG_UP_MAX_MS = 10_000
 HOLDER_SILENT_MS = 10_000  # A caller that is silent for this long may lose its detached job to another.
-# Legacy: the grace time of a job that was stored without one.
-OLD_GRACE_MS = 30_000
 ENDS = 1_000  # The maximum number of task outcomes (results or failures) in one message to a caller.
 NAMES = 1_000  # The maximum number of names of unfinished tasks that are sent to a caller when it takes over a job.
 COUNTS_KEPT = 200  # The number of jobs for which the callers' counts of their calls are kept.
@@ -113,9 +105,7 @@ class Callers:
         """`offer` queues an operation for the log, with a callback for when it is applied under this leader."""
         self._core, self._send, self._offer = core, send, offer
         self._callers: dict[int, Caller] = {}  # The sessions, by job number.
-        # For each job that must end with its caller, the cluster time at which the job ends unless the caller sends a
-        # message first.
-        self._deadlines: dict[int, int] = {}
+        self._dead = DeadCallers(offer)
         self._adopting: dict[tuple[str, str], int] = {}  # The session that is about to get an (owner, name).
         # What the callers of recent jobs have last reported, by job number, with the latest report last.
         self.counts: dict[int, wire.CallCounts] = {}
@@ -270,20 +260,7 @@ class Callers:
             if is_awaited or now_ms - caller.last_sent_ms >= limits.POLL_HELD_MS:
                 caller.last_sent_ms = now_ms
                 self._acknowledge(number, job.caller.last_batch)
-        for number, ends_ms in list(self._deadlines.items()):
-            job = self._core.machine.job(number)
-            if job is None or job.state != "running":
-                del self._deadlines[number]
-            elif self._core.machine.time_ms >= ends_ms:
-                del self._deadlines[number]
-                self._offer(CallerGone(number, job.caller.session), None)
-            elif number not in self._callers and self._is_locked_out(job):
-                self._deadlines[number] = min(ends_ms, self._core.machine.time_ms + HUNG_UP_MS)
-
-    def _is_locked_out(self, job: JobState) -> bool:
-        """Return whether the job's owner is revoked. The caller may have been disconnected when that happened."""
-        members = self._core.machine.members
-        return members is not None and not job.spec.privileged and members.is_locked_out(job.spec.owner)
+        self._dead.expire(self._core.machine, self._callers)
 
     # --- Connection and leadership changes ---
 
@@ -295,28 +272,23 @@ class Callers:
                 self.counts.pop(number, None)
             if job is not None and hung_up and not caller.outlasts_close:
                 silent_ms = self._core.machine.time_ms - caller.last_received_ms
-                least_ms = HUNG_UP_MS * self._core.replica.timing.election_ms // limits.ELECTION_MS
-                wait_ms = HUNG_UP_MAX_MS if was_reset else min(silent_ms, HUNG_UP_MAX_MS)
-                self._end_after(job, max(least_ms, wait_ms))
+                election_ms = self._core.replica.timing.election_ms
+                self._dead.hung_up(self._core.machine, job, HUNG_UP_MAX_MS if was_reset else silent_ms, election_ms)
 
     def lead(self) -> None:
         """Restart each caller's timeout after an election, so that the caller has time to find this new leader."""
         for job in self._core.machine.running_jobs():
-            self._end_after(job, job.spec.grace_ms or OLD_GRACE_MS)
+            self._dead.heard(self._core.machine, job)
 
     def _renew_deadline(self, job: JobState) -> None:
         self._callers[job.number].last_received_ms = self._core.machine.time_ms
-        self._end_after(job, job.spec.grace_ms or OLD_GRACE_MS)
-
-    def _end_after(self, job: JobState, delay_ms: int) -> None:
-        if job.spec.caller == "attached":
-            self._deadlines[job.number] = self._core.machine.time_ms + delay_ms
+        self._dead.heard(self._core.machine, job)
 
     def drop_all(self) -> list[int]:
         """Drop all sessions because the leadership was lost, and return their connections."""
         links = [caller.link for caller in self._callers.values()]
         self._callers.clear()
-        self._deadlines.clear()
+        self._dead.clear()
         self._adopting.clear()
         self.counts.clear()
         return links

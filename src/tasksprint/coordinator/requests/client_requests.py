@@ -6,10 +6,11 @@ from typing import Protocol
 
 from msgspec.structs import astuple
 
+from tasksprint import limits
 from tasksprint.coordinator.core.proposal_queue import ProposalQueue
 from tasksprint.coordinator.core.ticks import Ticks
+from tasksprint.coordinator.requests.held_requests import HeldRequests
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import HeldRequests
 from tasksprint.coordinator.schedulers.early_event import EarlyEvent
 from tasksprint.limits import CLIENT_TIMEOUT_MIN_MS
 from tasksprint.paxos import Replica
@@ -139,3 +140,9 @@ class Sessions:
         core, gone = self._core, wire.Unregistered(message.client, message.incarnation)
         leave = Leave(message.client, message.incarnation, message.running)
         self._pending.add(leave, lambda: core.waiting.refuse(link, gone), core.now_ms)
+
+
+def program_part(machine: Machine, message: wire.GetProgram) -> wire.ProgramPart:
+    program = machine.program(message.hash) or b""
+    data = program[message.offset : message.offset + limits.PROGRAM_CHUNK_BYTES]
+    return wire.ProgramPart(message.hash, message.offset, len(program), data)

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from tasksprint.basics.job_variables import hidden_in_status
 from tasksprint.coordinator.core.effects import KeepJob
 from tasksprint.coordinator.requests.explain import why_job
+from tasksprint.coordinator.requests.job_watches import OUTPUTS_PER_UPDATE, update_of
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.coordinator.requests.requests import OUTPUTS_PER_UPDATE, not_yours, update_of
+from tasksprint.coordinator.requests.submitter_requests import not_yours
 from tasksprint.view.machine import Machine
 from tasksprint.view.state.records import JobState
 from tasksprint.wire import queries

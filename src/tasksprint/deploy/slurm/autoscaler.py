@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from tasksprint.basics.units import counted
 from tasksprint.deploy import autoscaling_policy
-from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Plan, Rules
+from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Rules, ScalingPlan
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import batch, commands, heartbeat, scaling_status
@@ -267,7 +267,7 @@ class Autoscaler:
     def _record_submission(self, kind: str, numbers: list[int]) -> None:
         self._memories[kind] = autoscaling_policy.after_submission(self._memories[kind], time.monotonic(), numbers)
 
-    async def _release(self, connection: ClusterConnection, plan: Plan, demand: Demand) -> None:
+    async def _release(self, connection: ClusterConnection, plan: ScalingPlan, demand: Demand) -> None:
         live = {client.id for client in demand.clients}
         for allocation, reason in plan.drain:
             self._log(f"draining allocation {allocation.id}, because {reason}")

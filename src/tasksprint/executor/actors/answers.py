@@ -17,7 +17,7 @@ from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.pickling import late_copies
 from tasksprint.executor.pickling.spool import SpoolFile
-from tasksprint.worker.pickling import blobs
+from tasksprint.pickling import blobs
 
 
 def give(actor: Resident, step: SentStep, calls: Sequence[MethodCall | None]) -> None:

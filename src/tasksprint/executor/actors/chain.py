@@ -37,12 +37,12 @@ from tasksprint.executor.files.task_files import TaskFiles
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import HAS_CORES
 from tasksprint.limits import SAVING_ARGS_BYTES, SAVING_INPUTS
+from tasksprint.pickling import blobs
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import ActorState, split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.file_requests import LACKS_OWN_FILES
-from tasksprint.worker.pickling import blobs
 
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.

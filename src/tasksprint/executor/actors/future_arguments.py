@@ -25,11 +25,11 @@ from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.pickling.spool import SpoolFile
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire.results import Piece
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 # A task carries the outcomes that one call needs in its own arguments, if they are at most this large together.
 INLINE_BYTES = 16 << 10

@@ -23,8 +23,8 @@ from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling.pickles import plain
 from tasksprint.executor.requests import Function, Requests
+from tasksprint.pickling import blobs
 from tasksprint.worker.actors import steps
-from tasksprint.worker.pickling import blobs
 
 _T = TypeVar("_T")
 

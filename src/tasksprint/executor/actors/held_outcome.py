@@ -14,10 +14,10 @@ from typing import Any
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling.spool import SpoolFile
+from tasksprint.pickling import blobs, unpickling
 from tasksprint.sdk import machine_faults
 from tasksprint.wire.results import Piece
 from tasksprint.worker.actors import steps
-from tasksprint.worker.pickling import blobs, unpickling
 
 # An outcome as it arrived: the text of a small blob, the contents or the file of a large one, or one of several
 # outcomes (see `steps.copied`).

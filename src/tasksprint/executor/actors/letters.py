@@ -26,10 +26,10 @@ from tasksprint.executor.actors.retries import Retries
 from tasksprint.executor.actors.suspended import BLOCKED_S
 from tasksprint.executor.futures import Call
 from tasksprint.executor.outcomes import ActorFailed, CallFailed
+from tasksprint.pickling import by_value, unpickling
 from tasksprint.worker.caller_code.main import FALLBACK_BYTES, name_in, named_or
 from tasksprint.worker.letters import sending
 from tasksprint.worker.letters.sending import Letter
-from tasksprint.worker.pickling import by_value, unpickling
 
 ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
 FORGOTTEN = "the call that sent it has run again, but the script no longer has the answer that it got the first time"

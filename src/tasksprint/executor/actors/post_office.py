@@ -27,6 +27,8 @@ from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
 from tasksprint.executor.actors.letters import Address, Letters
 from tasksprint.executor.actors.resident import Services
 from tasksprint.executor.runtime.task_builder import INPUT
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transfer.fetch import Fetcher, FetchFailed
@@ -37,8 +39,6 @@ from tasksprint.wire.messages import ExchangeLetters
 from tasksprint.worker.actors import steps
 from tasksprint.worker.letters import mailbox
 from tasksprint.worker.letters.sending import GRACE, WAITING, Letter
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 RETRY_S = 0.5  # The pause after a task has failed.
 PATIENCE_S = 1.0  # A request counts as failed if its reply is this late.

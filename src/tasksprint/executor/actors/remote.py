@@ -19,12 +19,13 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from tasksprint.executor.actors.methods import AwaitableFuture, Method
-from tasksprint.worker import inner
+from tasksprint.pickling import by_value, unpickling
+from tasksprint.worker import nested_calls
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.main import ResultPickler
+from tasksprint.worker.current_call import current
 from tasksprint.worker.letters import mailbox, sending
 from tasksprint.worker.letters.sending import CALL, END, WAITING, Letter
-from tasksprint.worker.pickling import by_value, given, unpickling
 
 WAITING_S = 0.5  # A call that has waited this long for an answer tells the script, which looks for a cycle.
 
@@ -35,7 +36,7 @@ stand_ins: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
 def _letter(kind: str, place: tuple[int, int], arguments: bytes, content: tuple[str, str, bytes]) -> Letter:
     run = sending.current_run()
-    return Letter(kind, *place, given.work.task, content[0], content[1], content[2], arguments, *run.fields)
+    return Letter(kind, *place, current.task.task, content[0], content[1], content[2], arguments, *run.fields)
 
 
 def handle(key: str, kind: str, methods: tuple[str, ...] | None) -> Any:
@@ -117,7 +118,7 @@ def result_itself(value: Any) -> Any:
 
 
 def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Future[Any]:
-    if os.getpid() != given.process:
+    if os.getpid() != current.process:
         raise RuntimeError(f"{actor!r} can be called only by its script, and by the calls and actors of its Executor")
     try:
         data, buffers = by_value.dumps((args, kwargs), ResultPickler)
@@ -129,7 +130,7 @@ def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Futu
         letter = _letter(CALL, _next_place(), arguments, (actor._ts_key, method, digest))
         name, future = sending.send(letter), RemoteCall(letter)
         if mailbox.overlapping_sender.get() is None:
-            inner.current_calls().at_end = _end
+            nested_calls.current_calls().at_end = _end
             _unread.add((letter.sender, letter.position))
     _answers.expect(name, future)
     return future
@@ -155,8 +156,8 @@ def _next_place() -> tuple[int, int]:
     if (own := mailbox.overlapping_sender.get()) is not None:
         own[1] += 1
         return own[0], own[1]
-    given.nested_count += 1
-    return inner.current_calls().sender, given.nested_count
+    current.nested_count += 1
+    return nested_calls.current_calls().sender, current.nested_count
 
 
 class _Answers:
@@ -175,7 +176,7 @@ class _Answers:
                 threading.Thread(target=self._run, name="tasksprint-answers", daemon=True).start()
 
     def _run(self) -> None:
-        silence = sending.Silence(folder := mailbox.folder_of(given.work))
+        silence = sending.Silence(folder := mailbox.folder_of(current.task))
         while self._has_work():
             arrived = mailbox.wait_for(
                 lambda: [folder / it for it in sorted(os.listdir(folder)) if folder / it in self._expected], WAITING_S

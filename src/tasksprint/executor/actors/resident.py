@@ -25,10 +25,10 @@ from tasksprint.executor.runtime.lease_links import LeaseLinks
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.returned_files import Arrival, ReturnedFiles
 from tasksprint.executor.runtime.thread import SessionThread
+from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import EndActor, StartTask
 from tasksprint.worker.actors import steps
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 _logger = logging.getLogger("tasksprint")
 

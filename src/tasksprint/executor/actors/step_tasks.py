@@ -19,6 +19,7 @@ from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
 from tasksprint.executor.pickling.pickles import Shared
 from tasksprint.executor.runtime.task_builder import INPUT, MODULES, PYTHON, STEP_PREFIX
+from tasksprint.pickling import blobs
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
@@ -26,7 +27,6 @@ from tasksprint.wire.leases import STOP_PREFIX
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.file_requests import FILES, WROTE
-from tasksprint.worker.pickling import blobs
 
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
 INLINE_CHARS = 200  # A longer part of an actor's code is stored in a task of its own, and not repeated in steps.

@@ -16,11 +16,11 @@ from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.step_tasks import Inputs
 from tasksprint.executor.futures import CallRequest
+from tasksprint.pickling import blobs
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.actors import steps
-from tasksprint.worker.pickling import blobs
 
 AHEAD_MIN, AHEAD_MAX, AHEAD_S = 4, 10_000, 0.5
 BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are larger than this.

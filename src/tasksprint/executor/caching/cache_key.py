@@ -15,7 +15,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.pickling.pickles import Pickled, Shared
-from tasksprint.worker.pickling import given
+from tasksprint.pickling import call_inputs
 
 
 def name_of(function: Any) -> str:
@@ -55,7 +55,7 @@ def digest(made: Pickled, table: GlobalsTable) -> str:
         )
     data, contents = made.data, []
     for place, (number, referred) in enumerate(made.given.items()):
-        data = data.replace(given.reference(number).encode(), b"%d" % place)
+        data = data.replace(call_inputs.reference(number).encode(), b"%d" % place)
         contents.append(content(referred))
     contents += [table.digest, *map(content, of_table.given.values())] if table.digest else []
     if not all(contents):

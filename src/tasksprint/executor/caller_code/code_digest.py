@@ -21,7 +21,7 @@ from functools import cached_property, lru_cache, partial, partialmethod
 from types import BuiltinFunctionType, CodeType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any
 
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.pickling.module_locations import is_library
 
 CODES_KEPT = 1_000
 _CONSTANTS = (type(None), type(...), bool, int, float, complex, str, bytes, range, slice)

@@ -25,6 +25,8 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.executor.seeds import ScriptSeeds
+from tasksprint.pickling.by_value import Call
+from tasksprint.pickling.call_inputs import result as uploaded
 from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement, later_variables, settings
@@ -32,8 +34,6 @@ from tasksprint.worker import variables as worker_variables
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
-from tasksprint.worker.pickling.by_value import Call
-from tasksprint.worker.pickling.given import result as uploaded
 from tasksprint.worker.settings import ProcessSetting
 
 # If the pickled context (the modules and settings for the workers) is at most this large, it is embedded in

@@ -25,9 +25,9 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling import bytecode, layout
+from tasksprint.pickling.by_value import CachedFunction
 from tasksprint.sdk.thread_frames import current_frames
-from tasksprint.worker.pickling import bytecode, layout
-from tasksprint.worker.pickling.by_value import CachedFunction
 
 
 class SourceFile(NamedTuple):

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import file_of, functions_in, running_frames
-from tasksprint.worker.pickling.module_locations import SPAWNED
+from tasksprint.pickling.module_locations import SPAWNED
 
 
 class _Script:

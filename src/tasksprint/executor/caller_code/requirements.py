@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.defaults import DefaultRequirements
 from tasksprint.limits import MIB
-from tasksprint.worker.packages.plan import Plan, SentFile
+from tasksprint.worker.packages.plan import PackagePlan, SentFile
 
 if TYPE_CHECKING:
     from tasksprint.executor.caller_code.requirement_files import Lines
@@ -58,19 +58,19 @@ class Requirements:
                 read.add_file(Path(entry))
                 self._is_plain = False
             elif (is_file and (is_path or os.sep in entry) and not is_archive) or (is_path and entry.endswith(".txt")):
-                raise FileNotFoundError(f"requirements: there is no file {Plan().censored(entry)}")
+                raise FileNotFoundError(f"requirements: there is no file {PackagePlan().censored(entry)}")
             elif is_file and not is_archive:
                 raise TypeError(f'requirements must be "environment", a file, or a list: requirements=[{entry!r}]')
             else:
                 read.add(entry, Path())
                 self._is_plain &= not entry.startswith("-")
         found = [*read.lines, *(f"-c {it}" for it in read.constraints), *(it.name + rest for it, rest in read.archives)]
-        self.identity = entries if self._is_plain else list(map(Plan(secrets=read.secrets).censored, found))
+        self.identity = entries if self._is_plain else list(map(PackagePlan(secrets=read.secrets).censored, found))
 
-    def plan(self, store: archives.Store) -> Plan:
+    def plan(self, store: archives.Store) -> PackagePlan:
         """Return the plan for the script's present packages. `store` sends a file."""
         if self._accepts_any:
-            return Plan()
+            return PackagePlan()
         plan = _of_script(store, archives.WHEEL_BYTES if self.is_environment else UNASKED_COPIES_BYTES)
         if (read := self._read) is None:
             return plan
@@ -95,7 +95,7 @@ class Requirements:
         return JOB_SOURCE.format(fields=plan.as_setting()[-1])
 
 
-def _of_script(store: archives.Store, room_bytes: int) -> Plan:
+def _of_script(store: archives.Store, room_bytes: int) -> PackagePlan:
     """Return the plan for the script's own packages, with the content of as many copies as fit, smallest first."""
     from tasksprint.executor.caller_code import script_packages  # It imports csv, whose settings would then travel.
 
@@ -109,7 +109,7 @@ def _of_script(store: archives.Store, room_bytes: int) -> Plan:
             copies[name] = SentFile(script_packages.wheel_name(name, package), record[:32], (), record=record)
     versions = {name: each.version for name, each in packages.items()}
     contents = {name: script_packages.contents(each) for name, each in packages.items()}
-    return Plan(versions, contents=contents, origins=origins, copies=copies)
+    return PackagePlan(versions, contents=contents, origins=origins, copies=copies)
 
 
 def _repeated(lines: list[str]) -> dict[str, int]:

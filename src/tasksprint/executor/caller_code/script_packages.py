@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from tasksprint.pickling.module_locations import is_user_path
 from tasksprint.worker.packages import distributions
 from tasksprint.worker.packages.distributions import Distribution
 from tasksprint.worker.packages.plan import Contents
-from tasksprint.worker.pickling.module_locations import is_user_path
 
 _OF_INSTALLER = ("INSTALLER", "RECORD", "REQUESTED", "direct_url.json", "uv_cache.json", "uv_build.json")
 # The lines of `pip freeze`: a version, the origin of a package from no index, and an editable project's repository.

@@ -17,10 +17,10 @@ from tasksprint.executor.caller_code.imported_code import code_of_file, file_of,
 from tasksprint.executor.caller_code.sender import Checked, ContextPart, GlobalsTable, installing_source
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Arrays, Pickled, Pickler, pickled
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.module_locations import SPAWNED, may_be_user_module
 from tasksprint.worker.caller_code.guard import UNGUARDED
 from tasksprint.worker.caller_code.spawn import SpawnedScript, install
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.module_locations import SPAWNED, may_be_user_module
 
 NO_FILE = (
     'with state="spawn", each worker imports the script, but a notebook or an interactive session has no script: '

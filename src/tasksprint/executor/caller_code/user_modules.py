@@ -27,16 +27,16 @@ from tasksprint.executor.caller_code.imported_code import (
     read_source,
 )
 from tasksprint.limits import CLOCK_STEP_S
-from tasksprint.sdk.import_hook import is_complete
-from tasksprint.worker.caller_code.user_code import Archive, Module
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.module_locations import (
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.module_locations import (
     Location,
     is_user_module,
     is_user_path,
     location_of,
     may_be_user_module,
 )
+from tasksprint.sdk.import_hook import is_complete
+from tasksprint.worker.caller_code.user_code import Archive, Module
 
 _code_of = attrgetter("__code__")
 

@@ -28,7 +28,7 @@ from tasksprint.executor.dask.costs import FREE, TARGET_S, Cost, Costs
 from tasksprint.executor.dask.graph import Graph, Key
 from tasksprint.executor.dask.shuffle import FAN_OUT, Splits
 from tasksprint.limits import KEYS_MAX, MIB
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
+from tasksprint.pickling.file_memory import MAP_BYTES
 
 LEAST_S = 0.005  # Less work than this is not worth a call.
 BYTES = 256 * MIB
@@ -65,7 +65,7 @@ class Layout:
 
 
 @dataclass(eq=False)
-class Plan:
+class BundlePlan:
     """The tasks of one call, in the order in which they run."""
 
     priority: float
@@ -76,9 +76,9 @@ class Plan:
     seconds: float = 0
     result_bytes: float = 0  # The size of the values that no task of the bundle has used up.
     unmeasured: list[Key] = field(default_factory=list)  # The tasks that it left out only for lack of a measurement.
-    sources: set[Plan] = field(default_factory=set)  # The unfinished plans whose values this one needs.
+    sources: set[BundlePlan] = field(default_factory=set)  # The unfinished plans whose values this one needs.
     # The plans that have this one among their sources, in the order in which they were sent.
-    followers: dict[Plan, None] = field(default_factory=dict)
+    followers: dict[BundlePlan, None] = field(default_factory=dict)
 
 
 class _End(NamedTuple):
@@ -96,7 +96,7 @@ class BundleBuilder:
     def __init__(self, layout: Layout, missing: Mapping[Key, int], unplanned: set[Key], first: Key) -> None:
         """`missing` is the number of inputs that each task lacks. Tasks that are added leave the set `unplanned`."""
         self._layout, self._missing, self._unplanned = layout, missing, unplanned
-        self.plan = Plan(*layout.annotations(first), layout.sharing(first))
+        self.plan = BundlePlan(*layout.annotations(first), layout.sharing(first))
         self._unlocked: list[tuple[int, Key]] = []  # A heap of the tasks that the bundle has made ready, by rank.
         self._supplied: Counter[Key] = Counter()  # For each task, how many of its inputs the bundle computes.
         self._held: dict[Key, tuple[int, float]] = {}  # The number of remaining readers and the size of each value.

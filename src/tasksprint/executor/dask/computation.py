@@ -20,7 +20,7 @@ from dask.order import order
 from dask.sizeof import sizeof
 
 from tasksprint.executor.dask.annotations import Annotations
-from tasksprint.executor.dask.bundles import Layout, Plan, Sharing
+from tasksprint.executor.dask.bundles import BundlePlan, Layout, Sharing
 from tasksprint.executor.dask.calls import UPLOAD_BYTES, GraphCall, GraphCalls, RemoteResult
 from tasksprint.executor.dask.costs import Costs
 from tasksprint.executor.dask.graph import Graph, Key
@@ -88,8 +88,8 @@ class Computation:
         self._planner = Planner(
             self._layout, rules.needs_no_call, sends_ahead=not is_watched, queues_calls=not state.has_posttask
         )
-        self._flights: dict[Plan, _Flight] = {}
-        self._ended: SimpleQueue[Plan] = SimpleQueue()
+        self._flights: dict[BundlePlan, _Flight] = {}
+        self._ended: SimpleQueue[BundlePlan] = SimpleQueue()
         self._last_end_s = 0.0
         self._round_trip_s = 0.0 if submission.session.job.is_local else None  # The shortest that has been seen.
 
@@ -143,7 +143,7 @@ class Computation:
         self._finish(key, value)
         self._planner.finish_task(key)
 
-    def _send(self, plan: Plan) -> None:
+    def _send(self, plan: BundlePlan) -> None:
         for key in plan.keys:
             self._state.start(key)
         # The cache holds only whole results, so a cached task is a call of its own, without a bundle around it.
@@ -158,7 +158,7 @@ class Computation:
         ended, holder = self._ended, [plan]
         future.add_done_callback(lambda _: ended.put(holder.pop()))
 
-    def _submit(self, plan: Plan, *, is_bundle: bool) -> Call[Any]:
+    def _submit(self, plan: BundlePlan, *, is_bundle: bool) -> Call[Any]:
         results, first = self._results, plan.keys[0]
         name = ", ".join([each for each in dict.fromkeys(map(self._layout.costs.name, plan.keys)) if each][:NAMES_MAX])
         directories = self._rules.directories(plan.keys)
@@ -178,13 +178,13 @@ class Computation:
         options = self._submission.options
         return options["quorum"] == 1 and not options["cache"]
 
-    def _ready_task(self, plan: Plan) -> ReadyTask:
+    def _ready_task(self, plan: BundlePlan) -> ReadyTask:
         (key,), results = plan.keys, self._results
         return ReadyTask(key, self._layout.tasks[key], results.inputs(key), plan.requirements, key in results.fetched)
 
     # --- Calls that have ended ---
 
-    def _on_call_end(self, plan: Plan) -> None:
+    def _on_call_end(self, plan: BundlePlan) -> None:
         """Conclude plans in the order of their dependencies, so that an error is reported instead of its effects."""
         if plan in self._flights:
             self._flights[plan].has_ended = True
@@ -195,7 +195,7 @@ class Computation:
                 self._conclude(plan, self._flights.pop(plan))
                 plans += plan.followers
 
-    def _conclude(self, plan: Plan, flight: _Flight) -> None:
+    def _conclude(self, plan: BundlePlan, flight: _Flight) -> None:
         try:
             count, values = self._outcome(plan, flight)
         except NotShared as error:
@@ -230,7 +230,7 @@ class Computation:
         with self._submission.session.thread.lock:
             self._expected.finish_one()
 
-    def _outcome(self, plan: Plan, flight: _Flight) -> tuple[int, dict[int, Any]]:
+    def _outcome(self, plan: BundlePlan, flight: _Flight) -> tuple[int, dict[int, Any]]:
         """Return how many of the plan's tasks have run, and the values that are in this process, by position."""
         result = flight.future.result()
         if isinstance(result, RemoteResult):
@@ -248,7 +248,7 @@ class Computation:
             self._layout.costs.measure(plan.keys, seconds, sizes, sent_bytes)
         return len(seconds), values
 
-    def _rerun_here(self, plan: Plan) -> Any:
+    def _rerun_here(self, plan: BundlePlan) -> Any:
         task = self._ready_task(plan)
         self._results.forget(task.key)
         return task.node({key: self._caller.fetch(task, each) for key, each in task.inputs.items()})

@@ -21,12 +21,12 @@ from tasksprint.executor.dask.annotations import Requirements
 from tasksprint.executor.dask.calls import GraphCalls, RemoteResult
 from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
 from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
+from tasksprint.pickling.module_locations import may_be_user_module
 from tasksprint.trees.paths_in_values import absolute_paths_in
 from tasksprint.trees.scope import is_below_any
 from tasksprint.worker.integrations.dask_internals import Alias, DataNode, GraphNode, Task, TaskRef
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared, concrete
 from tasksprint.worker.integrations.task_seeds import derive
-from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 _logger = logging.getLogger("tasksprint")
 

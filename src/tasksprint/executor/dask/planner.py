@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from tasksprint.executor.dask.bundles import LARGE_BYTES, BundleBuilder, Layout, Plan, Sharing
+from tasksprint.executor.dask.bundles import LARGE_BYTES, BundleBuilder, BundlePlan, Layout, Sharing
 from tasksprint.executor.dask.costs import Kind
 from tasksprint.executor.dask.graph import Key
 from tasksprint.limits import WAITING_PER_SLOT
@@ -34,7 +34,7 @@ class _Load:
     seconds: float = 0
     result_bytes: float = 0
 
-    def add(self, plan: Plan, sign: int) -> None:
+    def add(self, plan: BundlePlan, sign: int) -> None:
         self.count += sign
         self.seconds += sign * (plan.seconds + CALL_S)
         self.result_bytes += sign * plan.result_bytes
@@ -71,7 +71,7 @@ class Planner:
         self._unfinished = {key: sum(each in tasks for each in task.dependencies) for key, task in tasks.items()}
         self._unsent = dict(self._unfinished)
         self._unplanned = set(tasks)
-        self._plans: dict[Key, Plan] = {}  # The plan of each task that is in flight.
+        self._plans: dict[Key, BundlePlan] = {}  # The plan of each task that is in flight.
         self._lanes: defaultdict[int, _Lane] = defaultdict(_Lane)  # By the number of GPUs.
         # One task of each unmeasured kind that has ended a bundle. It goes first, so that later bundles can be longer.
         self._samples: dict[Kind, Key] = {}
@@ -79,7 +79,7 @@ class Planner:
         for key in tasks:
             self._enqueue(key)
 
-    def next_plan(self, slots: int, round_trip_s: float) -> Plan | None:
+    def next_plan(self, slots: int, round_trip_s: float) -> BundlePlan | None:
         """Return the next plan to send, or None if enough is in flight. Pass it to `end` when its call has ended."""
         heads = []
         for lane in self._lanes.values():
@@ -102,7 +102,7 @@ class Planner:
         self._send(plan, is_ahead=is_ahead)
         return plan
 
-    def end(self, plan: Plan, count: int) -> list[Plan]:
+    def end(self, plan: BundlePlan, count: int) -> list[BundlePlan]:
         """Record that the first `count` tasks of a plan have finished, and that its others will not run.
 
         The plan must have no sources left. Return the plans that are void because they need those other tasks.
@@ -121,11 +121,11 @@ class Planner:
             if not (was_promised and self._unfinished[each]):
                 self._enqueue(each)
 
-    def _promises(self, plan: Plan) -> bool:
+    def _promises(self, plan: BundlePlan) -> bool:
         """Return whether other calls can refer to the plan's values before it has ended."""
         return self._sends_ahead and plan.sharing is not Sharing.IN_CALLER
 
-    def _lane(self, plan: Plan) -> _Lane:
+    def _lane(self, plan: BundlePlan) -> _Lane:
         return self._lanes[plan.requirements.gpus]
 
     def _enqueue(self, key: Key) -> None:
@@ -156,7 +156,7 @@ class Planner:
         """Return whether a task cannot be sent ahead. It is queued again when that changes, or when it is ready."""
         return bool(self._unsent[key]) or self._layout.sharing(key) is Sharing.IN_CALLER
 
-    def _send(self, plan: Plan, *, is_ahead: bool) -> None:
+    def _send(self, plan: BundlePlan, *, is_ahead: bool) -> None:
         layout = self._layout
         if is_ahead:
             inputs = (each for key in plan.keys for each in layout.tasks[key].dependencies)
@@ -172,7 +172,7 @@ class Planner:
                 self._unsent[each] -= 1
                 self._enqueue(each)
 
-    def _remove(self, plan: Plan) -> None:
+    def _remove(self, plan: BundlePlan) -> None:
         self._lane(plan).in_flight.add(plan, -1)
         if not plan.sources:
             self._lane(plan).runnable.add(plan, -1)
@@ -183,9 +183,9 @@ class Planner:
             if not follower.sources:
                 self._lane(follower).runnable.add(follower, 1)
 
-    def _withdraw(self, plan: Plan, count: int) -> list[Plan]:
+    def _withdraw(self, plan: BundlePlan, count: int) -> list[BundlePlan]:
         """Take back the tasks of a plan from position `count` on, and all plans that need them."""
-        void: dict[Plan, None] = {}
+        void: dict[BundlePlan, None] = {}
         keys = plan.keys[count:]
         for key in keys:  # The list grows during the loop.
             was_promised = self._promises(self._plans[key])

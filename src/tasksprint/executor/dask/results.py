@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Any
 
-from tasksprint.executor.dask.bundles import Plan
+from tasksprint.executor.dask.bundles import BundlePlan
 from tasksprint.executor.dask.calls import GraphCalls, RemoteResult
 from tasksprint.executor.dask.costs import TARGET_S
 from tasksprint.executor.dask.graph import Key
@@ -63,7 +63,7 @@ class Results:
                     arguments[each] = self._calls.argument(located)
         return arguments
 
-    def bundle(self, plan: Plan, seed: int | None) -> Bundle:
+    def bundle(self, plan: BundlePlan, seed: int | None) -> Bundle:
         members = set(plan.keys)
         bundle = Bundle([(key, self._tasks[key]) for key in plan.keys], self.arguments(plan.keys), seed)
         bundle.stops, bundle.limit_s = plan.stops - {len(plan.keys) - 1}, LIMIT * max(plan.seconds, TARGET_S)
@@ -79,7 +79,7 @@ class Results:
                 bundle.split.add(position)
         return bundle
 
-    def expect(self, plan: Plan, future: Call[Any]) -> None:
+    def expect(self, plan: BundlePlan, future: Call[Any]) -> None:
         """Record that the values of a plan are in the result of its bundle, as far as they are needed outside it."""
         for position, key in enumerate(plan.keys):
             self.remote[key] = RemoteResult(future, position, key in self._splits.counts)

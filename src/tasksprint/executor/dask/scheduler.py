@@ -12,6 +12,7 @@ from dask.callbacks import local_callbacks
 from dask.core import flatten
 from dask.local import get_sync, nested_get
 
+from tasksprint.basics import process_role
 from tasksprint.executor.dask.annotations import Annotations
 from tasksprint.executor.dask.computation import Computation, Request
 from tasksprint.executor.dask.graph import cull, materialize
@@ -22,7 +23,6 @@ from tasksprint.executor.submission import Submission
 from tasksprint.worker import running
 from tasksprint.worker.integrations.dask_task import NO_CHECKPOINTS
 from tasksprint.worker.integrations.task_seeds import derive
-from tasksprint.worker.pickling import given
 
 # For each Executor's session, a counter that numbers the graphs that it computes.
 _graph_numbers: WeakKeyDictionary[Any, Iterator[int]] = WeakKeyDictionary()
@@ -43,7 +43,7 @@ def compute(
     defaults to the number of graphs that the Executor has computed before. With `keeps`, the values stay on the
     cluster, and tasks that stand for them are returned instead (see `persist`).
     """
-    if given.is_node:  # Inside a call, compute in this process: waiting for other calls could deadlock the cluster.
+    if process_role.is_worker:  # Compute in this process, because waiting for other calls could deadlock the cluster.
         with running.without_checkpoints(NO_CHECKPOINTS):
             return get_sync(graph, keys, **options)
     if graph_number is None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tasksprint.executor.dask.annotations import Annotations, Requirements
-from tasksprint.executor.dask.bundles import Plan, Sharing
+from tasksprint.executor.dask.bundles import BundlePlan, Sharing
 from tasksprint.executor.dask.calls import RemoteResult
 from tasksprint.executor.dask.graph import Graph, Key
 from tasksprint.executor.dask.in_caller import CallerTasks
@@ -63,7 +63,7 @@ class TaskRules:
         is_alone = requirements.memory or key in self._separated
         return Sharing.CHAIN if is_alone and self._most is Sharing.ANY else self._most
 
-    def reconsider(self, plan: Plan) -> bool:
+    def reconsider(self, plan: BundlePlan) -> bool:
         """Search all tasks again, because a machine has refused a path. Return whether that moves one of the plan."""
         if not self._has_reconsidered:
             self._findings, self._has_reconsidered = {}, True

@@ -20,6 +20,7 @@ from joblib import cpu_count
 from joblib.externals.loky.process_executor import TerminatedWorkerError
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
+from tasksprint.basics import process_role
 from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
@@ -35,7 +36,6 @@ from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.worker.integrations.joblib_batch import run
 from tasksprint.worker.integrations.task_seeds import derive
-from tasksprint.worker.pickling import given
 
 # The keywords that configure joblib's built-in process pools. They are not passed on to the Executor.
 POOL_KEYWORDS = {"max_nbytes", "mmap_mode", "temp_folder", "verbose", "idle_worker_timeout", "context"}
@@ -184,7 +184,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         loop.submit, loop.submitted = submission.mapped(run, arrays, **how), 0
         loop.expected = submission.expect(run)
         # An initializer and `state="spawn"` ask for globals that belong to the worker. A cache key names the functions.
-        keeps_globals = given.is_node or keywords.get("initializer") or keywords.get("cache")
+        keeps_globals = process_role.is_worker or keywords.get("initializer") or keywords.get("cache")
         loop.copies_globals = not keeps_globals and submission.requests.state.method_pickler is not Pickler
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])

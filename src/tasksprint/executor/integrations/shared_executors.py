@@ -10,8 +10,8 @@ from typing import Any
 
 import cloudpickle
 
+from tasksprint.basics import process_role
 from tasksprint.executor.executor import Executor, submission_of
-from tasksprint.worker.pickling import given
 
 CACHED_MAX = 2
 _executors: dict[bytes, Executor] = {}
@@ -31,7 +31,7 @@ def executor_for(workers: int | None, context: object = None, /, **options: Any)
             found = Executor(options.pop("address", None), **{"max_workers": workers, **options})
             # The workers of joblib's and Dask's own backends do not inherit the script's warning filters or process
             # settings, so the workers of this Executor must not inherit them either.
-            if not given.is_node:
+            if not process_role.is_worker:
                 submission_of(found).requests.contexts.serve_library()
                 submission_of(found).session.delays_exit = False
                 submission_of(found).session.files.failures.is_seen = True  # The library raises them.

@@ -24,7 +24,7 @@ from tasksprint.executor.map.range_sizes import RangeSizer
 from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.pickling.pickles import Arrays, Pickled
 from tasksprint.executor.requests import Function, Requests
-from tasksprint.worker.pickling import blobs
+from tasksprint.pickling import blobs
 
 # An item whose arguments take this many bytes or more is submitted as an ordinary call, and does not share a task with
 # other items.

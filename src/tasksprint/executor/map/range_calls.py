@@ -18,9 +18,9 @@ from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.task_builder import seed_of
+from tasksprint.pickling import blobs, unpickling
 from tasksprint.view.vocabulary import calls_label, tries_text
 from tasksprint.worker.map import range_journal, ranges
-from tasksprint.worker.pickling import blobs, unpickling
 
 
 class ItemsCall(Call[Any]):

@@ -15,9 +15,9 @@ from contextlib import suppress
 from typing import Any
 
 from tasksprint.executor.pickling.spool import SpoolFile
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import contents
 from tasksprint.wire.results import Piece
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import contents
 
 DELAY_S = 5.0  # Well within the time for which clients trust a file that they have verified.
 RESULT_BYTES = 64 << 20  # The session's thread copies these results, and must keep sending heartbeats.

@@ -7,9 +7,9 @@ import sys
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling.by_value import is_importable
-from tasksprint.worker.pickling.layout import global_at, is_native, once_per_class, own_dict
-from tasksprint.worker.pickling.module_locations import NOT_LIBRARIES, is_library
+from tasksprint.pickling.by_value import is_importable
+from tasksprint.pickling.layout import global_at, is_native, once_per_class, own_dict
+from tasksprint.pickling.module_locations import NOT_LIBRARIES, is_library
 
 # The module of each global, by `id`. The index is built on demand, and each entry is verified on use.
 _modules: dict[int, str] = {}

@@ -7,7 +7,7 @@ import os
 import sys
 from typing import Any
 
-from tasksprint.worker.pickling import array_views, given, shared_memory
+from tasksprint.pickling import array_views, call_inputs, shared_memory
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
 COPIED_BYTES = 64 << 20
@@ -33,14 +33,15 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
     has_file = root.filename is not None and os.path.exists(root.filename)
     if is_local and has_file and not is_cached and (is_writable or array.nbytes > COPIED_BYTES):
         mode, origin = "r+" if is_writable else "r", array_views.address(root) - root.offset
-        return given.memmap_view, (os.fspath(root.filename), mode, *_layout(array, origin), type(array) is type(root))
+        arguments = os.fspath(root.filename), mode, *_layout(array, origin), type(array) is type(root)
+        return call_inputs.memmap_view, arguments
     return shared_memory.reduce_unwritable(array) if is_writable else None
 
 
 def reduce_shared(array: Any, region: shared_memory.Region) -> Any:
     """Reduce a plain array in shared memory to a view of that memory. Return NotImplemented if that fails."""
     if region.file:
-        return given.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
+        return call_inputs.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
     if not shared_memory.is_primitive(owner := shared_memory.owner_of(array)):
         return NotImplemented
     offset = array_views.address(array) - sys.modules["ctypes"].addressof(owner)
@@ -48,6 +49,6 @@ def reduce_shared(array: Any, region: shared_memory.Region) -> Any:
 
 
 def _layout(array: Any, origin: int) -> tuple[tuple[int, int], tuple[Any, ...]]:
-    """Return the arguments of `given.memmap_view` that locate an array in a file which is mapped at `origin`."""
+    """Return the arguments of `call_inputs.memmap_view` that locate an array in a file which is mapped at `origin`."""
     start, end = array_views.span(array)
     return (start - origin, end - start), (array.shape, array.dtype, array_views.address(array) - start, array.strides)

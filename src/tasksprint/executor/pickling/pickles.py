@@ -28,11 +28,11 @@ from tasksprint.executor.pickling.kept_value import KeptValue
 from tasksprint.executor.pickling.library_objects import alias_of
 from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.executor.pickling.writable_arrays import WritableArrays
+from tasksprint.pickling import blobs, by_value, bytecode, call_inputs, layout, lazy_imports, shared_memory
+from tasksprint.pickling.module_locations import may_be_user_module
+from tasksprint.pickling.trial_copies import is_numpy_number
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code.main import lookup, name_in, namespace
-from tasksprint.worker.pickling import blobs, by_value, bytecode, given, layout, lazy_imports, shared_memory
-from tasksprint.worker.pickling.module_locations import may_be_user_module
-from tasksprint.worker.pickling.trial_copies import is_numpy_number
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
 SPOOLED_BYTES = 2 << 10
@@ -289,7 +289,7 @@ class Pickler(by_value.Pickler):
                 "this data was uploaded with another Executor's `put`: call `put` on this Executor too"
             )
         self._refer(value)
-        return given.result if value.is_private else given.shared, (given.reference(value.number),)
+        return call_inputs.result if value.is_private else call_inputs.shared, (call_inputs.reference(value.number),)
 
     def _future(self, value: Any) -> Any:
         if self._owner is None or not self._owner.owns(value):
@@ -297,13 +297,13 @@ class Pickler(by_value.Pickler):
         if not value.number:
             raise pickle.PicklingError(f"the future's call was never made, because {value.exception()}")
         self._refer(value)
-        return given.result, (given.reference(value.number),)
+        return call_inputs.result, (call_inputs.reference(value.number),)
 
     def _array(self, value: Any) -> Any:
         arrays = self._arrays
         is_local = self._owner is not None and self._owner.is_local
         if (reduced := memmaps.reduce(value, is_local=is_local, is_cached=arrays.is_cached)) is not None:
-            self._pickled.maps_files |= reduced[0] is given.memmap_view
+            self._pickled.maps_files |= reduced[0] is call_inputs.memmap_view
             return reduced
         if value.dtype.hasobject or arrays.least_bytes is None or value.nbytes < max(arrays.least_bytes, 1):
             return super().reducer_override(value)
@@ -331,7 +331,7 @@ class Pickler(by_value.Pickler):
         if arrays.writable is not None:
             return shared_memory.unwritable, (shared,)
         self._refer(shared)
-        return given.shared if arrays.are_mapped else given.result, (given.reference(shared.number),)
+        return call_inputs.shared if arrays.are_mapped else call_inputs.result, (call_inputs.reference(shared.number),)
 
     def _refer(self, value: Any) -> None:
         self._pickled.given[value.number] = value
@@ -382,7 +382,7 @@ def _in_place(array: Any) -> Any:
         buffer = pickle.PickleBuffer(array)
     except (ValueError, TypeError, BufferError):  # The buffer protocol does not support some dtypes, such as dates.
         buffer = pickle.PickleBuffer(array.reshape(-1, order=order).view("u1"))
-    return given.mapped, (buffer, array.dtype, array.shape, order)
+    return call_inputs.mapped, (buffer, array.dtype, array.shape, order)
 
 
 class _MainNamespace:

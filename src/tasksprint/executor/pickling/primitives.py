@@ -2,7 +2,7 @@
 
 All of these consist of file descriptors and semaphores, which a child process would inherit. A worker is not the
 script's child, so it fetches each descriptor from a socket. A semaphore of the `fork` context has no name under which
-it could be opened, so a thread of the script operates it for the worker. `worker.pickling.borrowed` is the other side.
+it could be opened, so a thread of the script operates it for the worker. `pickling.borrowed` is the other side.
 
 The end of a pipe can also be an argument. The Executor keeps it open until shutdown, so the other end gets no
 `EOFError` before that.
@@ -21,7 +21,7 @@ from multiprocessing import context, reduction
 from multiprocessing.connection import Connection
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, borrowed
+from tasksprint.pickling import blobs, borrowed
 
 
 class Lender:

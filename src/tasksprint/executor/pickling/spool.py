@@ -17,11 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import MAP_BYTES, contents
 from tasksprint.sdk import machine_faults
 from tasksprint.wire.content import piece_checksum
 from tasksprint.wire.results import Piece
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES, contents
 
 
 def verified_copy(path: str | Path, piece: Piece | None) -> memoryview:

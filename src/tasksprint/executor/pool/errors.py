@@ -8,8 +8,8 @@ from pickle import PicklingError
 from typing import Any
 
 from tasksprint.executor.outcomes import CallKilled, RemoteTraceback
+from tasksprint.pickling.exceptions import attributes_of, set_cause
 from tasksprint.worker.integrations.pool_functions import FROM_FUNCTION
-from tasksprint.worker.pickling.exceptions import attributes_of, set_cause
 
 _standard: Any = multiprocessing.pool  # Typed as Any because the type stub lacks its exception classes.
 

@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from types import FunctionType, MappingProxyType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
+from tasksprint.basics import process_role
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.worker.caller_code.guard import refuse_during_import
-from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
@@ -91,7 +91,7 @@ class Pool(_StandardPool):
         if unknown := sorted(settings.keys() - EXECUTOR_SETTINGS):
             raise TypeError(f"Pool() got an unexpected keyword argument {unknown[0]!r}")
         refuse_during_import()
-        if given.is_node:
+        if process_role.is_worker:
             raise RuntimeError("a worker process cannot create a Pool: use tasksprint.Executor for nested calls")
         initargs = () if initializer is None else tuple(initargs)
         executor = Executor(
@@ -413,7 +413,7 @@ def _is_address(value: object) -> bool:
 
 def _may_serve_a_manager(initializer: Any, arguments: Iterable[Any]) -> bool:
     """Return whether an initializer has a loop, and a proxy among its arguments or globals."""
-    from tasksprint.worker.pickling import bytecode, layout
+    from tasksprint.pickling import bytecode, layout
 
     if type(initializer) is not FunctionType or not bytecode.has_loop(initializer.__code__):
         return False

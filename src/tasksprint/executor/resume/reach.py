@@ -6,7 +6,7 @@ import dis
 from functools import lru_cache
 from types import CodeType
 
-from tasksprint.worker.pickling import bytecode
+from tasksprint.pickling import bytecode
 
 CODES_KEPT = 2_000
 

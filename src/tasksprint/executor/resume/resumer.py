@@ -25,7 +25,7 @@ from tasksprint.executor.resume.record import Entry, Record
 from tasksprint.executor.resume.sameness import Description, Undecidable
 from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.executor.session import Session
-from tasksprint.worker.pickling import blobs
+from tasksprint.pickling import blobs
 
 QUIET_S = 0.5  # The number of found calls is shown once no further one has been found for this long.
 NOT_RECORDED = "resume= cannot tell whether a later call of {} is the same, so each run repeats it: {}"

@@ -26,8 +26,8 @@ from tasksprint.executor.caller_code import code_digest
 from tasksprint.executor.caller_code.imported_code import compiled, read_source
 from tasksprint.executor.pickling.pickles import Shared
 from tasksprint.executor.resume import reach
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.module_locations import is_library, is_user_module, location_of, may_be_user_module
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.module_locations import is_library, is_user_module, location_of, may_be_user_module
 
 PATH_CHARS = 4_096
 _PLAIN = frozenset([int, float, bool, bytes, type(None), tuple, list, dict])

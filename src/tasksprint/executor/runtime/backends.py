@@ -24,10 +24,10 @@ from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
 from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.programs.temporary_files import temporary_folder
+from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import has_real_threads, new_background_loop
-from tasksprint.worker.pickling import given
 
 NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]  # This runs `worker.node`.
 
@@ -107,8 +107,8 @@ class LocalBackend:
             **(self._kept or self).nodes.variables,
             # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.
-            given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
-            given.FOLDER: os.getcwd(),
+            inheritance.CALLER_PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
+            inheritance.CALLER_FOLDER: os.getcwd(),
         }
 
     def new_loop(self) -> asyncio.AbstractEventLoop:

@@ -30,13 +30,13 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.passed_files import PassedFiles
 from tasksprint.executor.runtime.returned_files import Result, ReturnedFiles
 from tasksprint.limits import ANNOUNCED_BYTES, MIB, PERMITS_MAX
+from tasksprint.pickling import blobs
+from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import Restart, split_failure
 from tasksprint.wire.results import Piece
 from tasksprint.worker.file_requests import NEEDS_COPY
-from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
 NOT_CACHED = (

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeVar
 
+from tasksprint.pickling.layout import own_dict
 from tasksprint.worker import log_records
-from tasksprint.worker.pickling.layout import own_dict
 
 _Part = TypeVar("_Part")
 FILTER_FAILED = (

@@ -1,4 +1,4 @@
-"""Runs the nested calls that a waiting call has handed over, as tasks on the cluster. See `worker.inner`.
+"""Runs the nested calls that a waiting call has handed over, as tasks on the cluster. See `worker.nested_calls`.
 
 Each group of calls becomes a task with the options of the outer one, and the answer has all their outcomes. A group may
 hand over calls too, so the tasks form a tree. A group that has not run here is left to the outer call.
@@ -19,13 +19,13 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.task_builder import INPUT
+from tasksprint.pickling import blobs
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
 from tasksprint.view.vocabulary import Restart
-from tasksprint.worker.inner import Handover, Ran
 from tasksprint.worker.letters.sending import Letter
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.nested_calls import Handover, Ran
 
 # The arguments of the outer task that do not apply to a group.
 OWN_ARGUMENTS = frozenset({"function", "arguments", "retries", "short_s", "journal", "limit_s", "checkpoint"})

@@ -19,9 +19,9 @@ from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.pickling import blobs
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.large_uploads import LargeUploads
-from tasksprint.worker.pickling import blobs
 
 if TYPE_CHECKING:
     from tasksprint.executor.pickling.primitives import Lender

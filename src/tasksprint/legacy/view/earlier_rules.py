@@ -17,7 +17,7 @@ from tasksprint.view.placement.task_queues import first_of
 from tasksprint.view.rules import Rules
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import Attempt, Client, JobState, QueueKey, Task
-from tasksprint.view.tasks import tasks, tombstones
+from tasksprint.view.tasks import retries, tombstones
 
 
 def convert(state: ClusterState, before: Rules) -> None:
@@ -76,7 +76,7 @@ def done_of_version_5(report: Done) -> Done:
 def client_failed(
     state: ClusterState, job: JobState, task: Task, attempt: Attempt, client: Client, report: Failed
 ) -> bool:
-    """Apply version 5 of `tasks.fail_over`, in which a second failure on the same client uses up a retry."""
+    """Apply version 5 of `retries.fail_over`, in which a second failure on the same client uses up a retry."""
     if report.kind not in backoff.BLOCKING:
         return False
     backoff.begin(state, job, client, report.kind, report.error)
@@ -84,5 +84,5 @@ def client_failed(
     can_move = len(task.attempts) > 1 or (is_first and placement.may_go_elsewhere(state, job, task))
     if (report.kind == "disk" and task.spec.side_effects) or not (can_move or backoff.may_return(state, job)):
         return False
-    tasks.move_away(state, job, task, attempt, client)
+    retries.move_away(state, job, task, attempt, client)
     return True

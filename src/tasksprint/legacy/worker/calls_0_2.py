@@ -18,9 +18,10 @@ import cloudpickle
 
 from tasksprint.legacy.worker.modules import sent_modules
 from tasksprint.legacy.worker.pickles_0_2 import Rebuilt, loaded_globals
+from tasksprint.pickling import blobs, call_inputs
+from tasksprint.sdk import inheritance
 from tasksprint.worker.caller_code.context import Blob
-from tasksprint.worker.packages.plan import Plan
-from tasksprint.worker.pickling import blobs, given
+from tasksprint.worker.packages.plan import PackagePlan
 from tasksprint.worker.process import Worker, enter, set_authkey
 
 CALLER = ""  # Release 0.2 gave its Executors no id.
@@ -42,16 +43,16 @@ class StoredCalls:
         """Apply the arguments of a call's task. This may restart the process."""
         worker = self._worker
         if worker.reserve(CALLER):
-            enter(os.environ.get(given.FOLDER, ""))
-            sys.path += filter(None, os.environ.get(given.PATH, "").split(os.pathsep))
+            enter(os.environ.get(inheritance.CALLER_FOLDER, ""))
+            sys.path += filter(None, os.environ.get(inheritance.CALLER_PATH, "").split(os.pathsep))
         set_authkey(bytes.fromhex(authkey))
         if modules and modules != self._modules:
-            sent_modules.add(given.shared(modules))
+            sent_modules.add(call_inputs.shared(modules))
             self._modules = modules
         if preparation and preparation != self._preparation:
             self._preparation = preparation
             os.environ.update(preparation.get("environment", {}))
-            worker.install(Plan(lines=preparation.get("requirements", ())))
+            worker.install(PackagePlan(lines=preparation.get("requirements", ())))
             if preparation.get("initializer"):
                 worker.initialize(partial(self._call_initializer, preparation["initializer"]))
         worker.raise_failure()

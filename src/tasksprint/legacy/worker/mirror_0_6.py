@@ -11,8 +11,8 @@ from collections.abc import Container, Mapping, Sequence
 from types import CodeType
 from typing import Any
 
+from tasksprint.pickling import bytecode, effects, layout
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.settings import REGISTRIES
 
 SOURCE = "$script.source"  # The entry of a table that holds the script.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.worker.pickling import by_value
-from tasksprint.worker.pickling.exceptions import attributes_of
+from tasksprint.pickling import by_value
+from tasksprint.pickling.exceptions import attributes_of
 
 loaded_globals: dict[str, dict[str, Any]] = {}  # Module name → the globals of the functions that were loaded last.
 

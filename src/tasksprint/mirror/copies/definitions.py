@@ -2,7 +2,7 @@
 
 A copy is what `pickle` makes, so a set may have another order, and a read-only array becomes writable. Overlapping
 slices of an array may become separate copies unless the call also uses the whole array, and that is a plain `ndarray`
-whose dtype is not `object`. A library's marker keeps its identity (`worker.pickling.sentinels`), as does a token type
+whose dtype is not `object`. A library's marker keeps its identity (`pickling.sentinels`), as does a token type
 of Pygments or sqlparse, but any other private object of a library is copied. A pointer of ctypes or cffi cannot be
 copied. An address in an integer is copied, and can crash the worker.
 """
@@ -26,17 +26,17 @@ from msgspec import Struct
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.mirror.copies import hashed_cycles, kept_links, script
-from tasksprint.worker.caller_code.main import fill_cell, lookup, name_in
-from tasksprint.worker.pickling import array_views, blobs, by_value, sentinels, shared_memory
-from tasksprint.worker.pickling.layout import (
+from tasksprint.pickling import array_views, blobs, by_value, sentinels, shared_memory
+from tasksprint.pickling.layout import (
     fields_of,
     has_identity,
     is_array,
     once_per_class,
     path_to,
 )
-from tasksprint.worker.pickling.state_reducers import is_factory, reduce_state
-from tasksprint.worker.pickling.unsendable import Unsendable
+from tasksprint.pickling.state_reducers import is_factory, reduce_state
+from tasksprint.pickling.unsendable import Unsendable
+from tasksprint.worker.caller_code.main import fill_cell, lookup, name_in
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
 _VALUES = blobs.SIMPLE | {tuple}

@@ -13,8 +13,8 @@ from contextlib import suppress
 from typing import Any
 
 from tasksprint.mirror import differences
-from tasksprint.worker.pickling import layout, state_reducers
-from tasksprint.worker.pickling.layout import own_dict
+from tasksprint.pickling import layout, state_reducers
+from tasksprint.pickling.layout import own_dict
 
 
 class EarlyInstances:

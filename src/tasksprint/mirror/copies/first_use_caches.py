@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import effects, layout
-from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, COMPUTED_KEY, RESULT, RETURNS, TESTS, Path
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.pickling import effects, layout
+from tasksprint.pickling.effects import ASSIGNS, CALLS, COMPUTED_KEY, RESULT, RETURNS, TESTS, Path
+from tasksprint.pickling.module_locations import is_library
 
 
 def among(values: Iterable[Any], initializer: Any) -> Callable[[Path], bool]:

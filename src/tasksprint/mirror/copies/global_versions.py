@@ -43,12 +43,12 @@ from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
 from tasksprint.mirror.script_import import script_source
 from tasksprint.mirror.script_import.imported_globals import is_as_imported, is_generated
 from tasksprint.mirror.script_import.taken_globals import state_of
+from tasksprint.pickling import by_value, effects, layout, sentinels, trial_copies
+from tasksprint.pickling.blobs import SIMPLE
+from tasksprint.pickling.layout import MISSING
+from tasksprint.pickling.module_locations import SCRIPT_NAMES
+from tasksprint.pickling.unsendable import Unsendable
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import by_value, effects, layout, sentinels, trial_copies
-from tasksprint.worker.pickling.blobs import SIMPLE
-from tasksprint.worker.pickling.layout import MISSING
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES
-from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
 # dynamically, for example with `globals()` or `eval`.

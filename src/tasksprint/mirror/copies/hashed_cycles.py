@@ -20,9 +20,9 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import functions_of
-from tasksprint.worker.pickling import blobs, bytecode, effects, layout
-from tasksprint.worker.pickling.by_value import Call
-from tasksprint.worker.pickling.state_reducers import has_hooks
+from tasksprint.pickling import blobs, bytecode, effects, layout
+from tasksprint.pickling.by_value import Call
+from tasksprint.pickling.state_reducers import has_hooks
 
 PARTS_MAX = 1_000  # An attribute that has more parts is assumed to lead back to its object.
 HASH_MIN = 1 << 32  # The hash of a text is practically never smaller.

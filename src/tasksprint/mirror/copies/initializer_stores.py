@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 
 from tasksprint.mirror import differences
 from tasksprint.mirror.copies import first_use_caches
-from tasksprint.worker.pickling import effects, layout, shared_memory, transient, trial_copies
-from tasksprint.worker.pickling.layout import MISSING, Route, Step
+from tasksprint.pickling import effects, layout, shared_memory, transient, trial_copies
+from tasksprint.pickling.layout import MISSING, Route, Step
 
 FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared, once in each worker.
 DIGESTS_MAX, PICKLE_BYTES = 20, 256 << 10  # The limits for those that are compared by their pickles.

@@ -15,9 +15,9 @@ from operator import getitem, is_
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, effects, layout
-from tasksprint.worker.pickling.layout import global_at, has_identity, has_own_pickling, library_name, own_dict
-from tasksprint.worker.pickling.state_reducers import DICTS, dict_behind, dicts_assigned, has_hooks, reduce_view
+from tasksprint.pickling import blobs, by_value, effects, layout
+from tasksprint.pickling.layout import global_at, has_identity, has_own_pickling, library_name, own_dict
+from tasksprint.pickling.state_reducers import DICTS, dict_behind, dicts_assigned, has_hooks, reduce_view
 
 
 def reduce(value: Any, held: set[int]) -> Any:

@@ -19,10 +19,10 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.mirror.copies.definitions import Subject
 from tasksprint.mirror.reading.script_code import ScriptCode
+from tasksprint.pickling import blobs, by_value, bytecode, layout
+from tasksprint.pickling.layout import MISSING
+from tasksprint.pickling.module_locations import is_library
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, layout
-from tasksprint.worker.pickling.layout import MISSING
-from tasksprint.worker.pickling.module_locations import is_library
 
 HELD = ".$"  # In the name of a held object, it separates the global from the steps that lead to the object.
 SEARCHED_MAX = 2_000  # The number of parts of each global among which a held object is looked for.

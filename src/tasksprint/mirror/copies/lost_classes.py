@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any
 
 from tasksprint.mirror.copies.definitions import Subject
-from tasksprint.worker.pickling import by_value, layout, trial_copies, unpickling
+from tasksprint.pickling import by_value, layout, trial_copies, unpickling
 
 
 def first_loss(subject: Subject, samples: Iterable[Any]) -> str | None:
@@ -46,7 +46,7 @@ def _gets_other_class(value: Any) -> bool:
 @layout.once_per_class
 def _first_setting(kind: type) -> str:
     """Compare each object that a class holds with a new one, and return the path to the first difference, or ""."""
-    from tasksprint.worker.pickling.copy_check import lost_state
+    from tasksprint.pickling.copy_check import lost_state
 
     for name, held in vars(kind).items():
         if _is_of_library(type(held)) and not hasattr(type(held), "__get__"):

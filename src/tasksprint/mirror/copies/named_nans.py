@@ -16,8 +16,8 @@ from functools import cache
 from typing import Any
 
 from tasksprint.executor.pickling.pickles import Pickled
-from tasksprint.worker.pickling import by_value
-from tasksprint.worker.pickling.layout import global_at
+from tasksprint.pickling import by_value
+from tasksprint.pickling.layout import global_at
 
 MODULES = {"$math.nan": "math", "$numpy.nan": "numpy"}  # By entry. The dot keeps an entry out of cache keys.
 _PICKLED_NAN = pickle.BINFLOAT + struct.pack(">d", math.nan)

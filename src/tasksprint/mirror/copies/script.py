@@ -26,11 +26,11 @@ from tasksprint.mirror.copies.initializer_stores import InitializerStores
 from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.script_import.imported_script import ImportedScript
 from tasksprint.mirror.script_import.taken_globals import SOURCE, Source
+from tasksprint.pickling import blobs, by_value, call_inputs, layout, unpickling, unsendable
+from tasksprint.pickling.shared_memory import WATCHED, WatchedCopies
+from tasksprint.pickling.unsendable import Unsendable
 from tasksprint.worker.caller_code.main import FALLBACK_BYTES, current_main, name_in
 from tasksprint.worker.packages.plan import NotInstalled
-from tasksprint.worker.pickling import blobs, by_value, given, layout, unpickling, unsendable
-from tasksprint.worker.pickling.shared_memory import WATCHED, WatchedCopies
-from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEEP_LOADS = 100  # Once this many loads are nested, the recursion limit is raised to DEEP_FRAMES.
 DEEP_FRAMES = 10_000
@@ -152,7 +152,7 @@ class Script:
         try:
             value = self._load(name)
             return taken if type(value) is Unsendable and (taken := self._take(name)) is not layout.MISSING else value
-        except (MemoryError, ModuleNotFoundError, NotInstalled, given.InputFailed):
+        except (MemoryError, ModuleNotFoundError, NotInstalled, call_inputs.InputFailed):
             raise
         except Exception as error:
             if (taken := self._take(name)) is not layout.MISSING:
@@ -195,7 +195,7 @@ class Script:
 
     def _compare_with_copy(self, name: str, imported: Any) -> None:
         """Note a difference if an imported global lacks something that even its copy has."""
-        from tasksprint.worker.pickling.copy_check import lost_state
+        from tasksprint.pickling.copy_check import lost_state
 
         unpickler, lost = self.open(self._table[name]), []
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
@@ -316,7 +316,7 @@ def _check_reset(name: str, old: Any, new: Any) -> None:
     Keeping that could be wrong too. The script may have cleared a cache or seeded a generator in the shared part, which
     leaves no trace if only the calls use them.
     """
-    from tasksprint.worker.pickling import copy_check
+    from tasksprint.pickling import copy_check
 
     def is_skipped(part: Any) -> bool:
         return type(part) is Unsendable or (type(part) is FunctionType and part is not new and _script().has(part))

@@ -6,7 +6,7 @@ from collections.abc import Callable, Set
 from contextlib import AbstractContextManager
 from typing import Any
 
-from tasksprint.worker.pickling import by_value
+from tasksprint.pickling import by_value
 
 _IMPORTED = 0  # The version of a class that an import of the script has created. It stands for any.
 

@@ -26,8 +26,8 @@ from tasksprint.mirror.differences import IN_INITIALIZER
 from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
 from tasksprint.mirror.script_import.imported_globals import source_entry, taken_whole
 from tasksprint.mirror.script_import.taken_globals import SOURCE
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.layout import MISSING, SET_BY_PYTHON, is_of_executor
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.layout import MISSING, SET_BY_PYTHON, is_of_executor
 
 TABLES_KEPT = 64
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])

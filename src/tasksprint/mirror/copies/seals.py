@@ -26,8 +26,8 @@ from typing import Any
 
 from tasksprint.executor.pickling import pickles
 from tasksprint.native import referents
+from tasksprint.pickling import blobs, by_value, bytecode, layout
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, layout
 
 Seal = Callable[[], bool]
 LONG_ITEMS = 1_000  # A container of plain values that is this long is sealed when it is first sent.

@@ -19,7 +19,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.mirror.copies.hashed_cycles import HASH_MIN, is_hashed
-from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.pickling import bytecode, effects, layout
 
 FIELDS_MAX = 5  # A stored hash is compared with that of every tuple of the first this many constant attributes.
 

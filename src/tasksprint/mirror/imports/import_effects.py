@@ -22,8 +22,8 @@ from tasksprint.mirror.imports.other_threads import OtherThreads
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.counterparts import Counterparts
 from tasksprint.mirror.modules.grown_lists import without
-from tasksprint.worker.pickling import layout, trial_copies
-from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.pickling import layout, trial_copies
+from tasksprint.pickling.layout import MISSING, Step
 
 _ADDRESS_MIN = 1 << 32  # An `id` is valid only in this process.
 

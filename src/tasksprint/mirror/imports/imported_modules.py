@@ -32,6 +32,9 @@ from tasksprint.mirror.imports.library_outlines import MissingConfiguration
 from tasksprint.mirror.imports.subclass_lists import SubclassLists
 from tasksprint.mirror.modules.module_state import ModuleState
 from tasksprint.mirror.modules.object_graph import Hints, Record, Records
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.layout import value_at
+from tasksprint.pickling.module_locations import is_library, is_user_spec
 from tasksprint.sdk.import_hook import ImportHook, being_imported, is_complete
 from tasksprint.sdk.seeding import import_draws
 from tasksprint.worker import settings
@@ -39,9 +42,6 @@ from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.changed_settings import ChangedSettings
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.layout import value_at
-from tasksprint.worker.pickling.module_locations import is_library, is_user_spec
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"

@@ -13,8 +13,8 @@ from typing import Any
 
 from tasksprint.mirror import differences
 from tasksprint.mirror.modules.object_graph import fingerprint
-from tasksprint.worker.pickling import by_value, layout, transient
-from tasksprint.worker.pickling.layout import Route, value_at
+from tasksprint.pickling import by_value, layout, transient
+from tasksprint.pickling.layout import Route, value_at
 
 PARTS_MAX = 1_000
 Outline = dict[int, int]  # For a hash of the route to each part of an object, a hash of its plain value or its type.

@@ -26,10 +26,10 @@ from tasksprint.executor.caller_code.imported_code import running_frames
 from tasksprint.mirror.imports.library_outlines import Outline, outline
 from tasksprint.mirror.imports.library_stores import COVERED, dropped_calls
 from tasksprint.mirror.reading.resolved_paths import Code, by_parameter, is_instance, is_user_scope, target
-from tasksprint.worker.pickling import effects, layout
-from tasksprint.worker.pickling.effects import ASSIGNS, COMPUTED_KEY, RESULT, Effect, Path
-from tasksprint.worker.pickling.layout import Route, value_at
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.pickling import effects, layout
+from tasksprint.pickling.effects import ASSIGNS, COMPUTED_KEY, RESULT, Effect, Path
+from tasksprint.pickling.layout import Route, value_at
+from tasksprint.pickling.module_locations import is_library
 
 DEPTH_MAX, FUNCTIONS_MAX = 3, 30  # The limits for the functions that are read for one of the script's calls.
 

@@ -24,10 +24,10 @@ from typing import Any
 
 from tasksprint.executor.pickling.library_objects import Place, alias_of, name_of, place_of
 from tasksprint.mirror.reading.resolved_paths import Code, is_instance
-from tasksprint.worker.pickling import by_value, bytecode, effects, transient
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, is_atom, is_open, is_proxy, library_name, own_dict
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
+from tasksprint.pickling import by_value, bytecode, effects, transient
+from tasksprint.pickling.effects import ASSIGNS, Effect
+from tasksprint.pickling.layout import has_identity, is_atom, is_open, is_proxy, library_name, own_dict
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 from tasksprint.worker.settings import LIBRARIES, REGISTRIES, REGISTRY_DICTS
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.

@@ -16,8 +16,8 @@ from tasksprint.mirror.imports.module_uses import ModuleUses
 from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
 from tasksprint.mirror.reading.script_code import ScriptCode
-from tasksprint.worker.pickling import effects
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES
+from tasksprint.pickling import effects
+from tasksprint.pickling.module_locations import SCRIPT_NAMES
 from tasksprint.worker.settings import REGISTRIES
 
 

@@ -12,10 +12,10 @@ from typing import Any
 from tasksprint.executor.pickling.library_objects import Place, name_of, place_of
 from tasksprint.mirror.imports import library_stores
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
-from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity, is_proxy, own_dict
-from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.pickling import bytecode, effects
+from tasksprint.pickling.effects import ASSIGNS, Effect
+from tasksprint.pickling.layout import has_identity, is_proxy, own_dict
+from tasksprint.pickling.module_locations import is_library
 
 _FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
 

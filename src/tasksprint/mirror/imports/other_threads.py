@@ -11,8 +11,8 @@ from types import FrameType
 from typing import Any
 
 from tasksprint.mirror.reading.resolved_paths import is_user_scope
+from tasksprint.pickling.layout import own_dict
 from tasksprint.sdk.thread_frames import current_frames
-from tasksprint.worker.pickling.layout import own_dict
 
 
 class OtherThreads:

@@ -18,9 +18,9 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import code_on_disk, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.mirror.reading.script_code import ScriptCode
+from tasksprint.pickling import bytecode, effects, layout
+from tasksprint.pickling.module_locations import is_library, may_be_user_module
 from tasksprint.sdk.import_hook import is_complete
-from tasksprint.worker.pickling import bytecode, effects, layout
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 from tasksprint.worker.settings import REGISTRIES
 
 USER_MODULES_READ = 50  # The user modules are read breadth first, starting with those that the script imports.

@@ -29,10 +29,10 @@ from tasksprint.mirror.imports.subclass_lists import METHOD, Name, name_of
 from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
 from tasksprint.mirror.modules.object_graph import Hints
 from tasksprint.mirror.reading.script_code import current_version
+from tasksprint.pickling import bytecode, effects
+from tasksprint.pickling.by_value import small_pickle
+from tasksprint.pickling.module_locations import may_be_user_module
 from tasksprint.worker import settings
-from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.by_value import small_pickle
-from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 
 class ScriptImports:

@@ -18,9 +18,9 @@ from contextlib import suppress
 from importlib import import_module
 
 from tasksprint.mirror import differences
+from tasksprint.pickling import layout
+from tasksprint.pickling.module_locations import SPAWNED
 from tasksprint.sdk.import_hook import being_imported
-from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.module_locations import SPAWNED
 
 METHOD = "__subclasses__"
 Name = tuple[str, str]  # A module and a qualified name.

@@ -19,7 +19,7 @@ from typing import Any
 from weakref import ReferenceType
 
 from tasksprint.mirror.modules.counterparts import Counterparts
-from tasksprint.worker.pickling import layout, shared_memory, transient
+from tasksprint.pickling import layout, shared_memory, transient
 
 SEARCHED_PARTS = 2_000
 A_FILE = "a log file or a queue"  # Files are only counted, because a name may have the time or the process id in it.

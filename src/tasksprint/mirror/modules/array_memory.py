@@ -17,8 +17,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling import layout, shared_memory
-from tasksprint.worker.pickling.array_views import address, overlap, root_of, view_of
+from tasksprint.pickling import layout, shared_memory
+from tasksprint.pickling.array_views import address, overlap, root_of, view_of
 
 
 class Placement(NamedTuple):

@@ -20,10 +20,10 @@ from tasksprint.mirror.differences import IN_INITIALIZER
 from tasksprint.mirror.modules.cached_functions import Contents, caches_in, digests, entries
 from tasksprint.mirror.reading.resolved_paths import Code
 from tasksprint.mirror.reading.script_code import ScriptCode
-from tasksprint.worker.pickling import effects
-from tasksprint.worker.pickling.by_value import CachedFunction
-from tasksprint.worker.pickling.layout import Step, has_identity, is_atom, is_open, unwrapped
-from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.pickling import effects
+from tasksprint.pickling.by_value import CachedFunction
+from tasksprint.pickling.layout import Step, has_identity, is_atom, is_open, unwrapped
+from tasksprint.pickling.module_locations import may_be_user_module
 
 _Effects = Iterable[tuple[Code, effects.Effect]]
 

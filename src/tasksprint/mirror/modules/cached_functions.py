@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from tasksprint.limits import MIB
-from tasksprint.worker.pickling import layout, trial_copies
-from tasksprint.worker.pickling.by_value import CachedFunction
-from tasksprint.worker.pickling.layout import Step
+from tasksprint.pickling import layout, trial_copies
+from tasksprint.pickling.by_value import CachedFunction
+from tasksprint.pickling.layout import Step
 
 # For each cache's name in `caches_in`, the fields of its results that are compared, and their digests in the script.
 Contents = dict[str, tuple[list[Step], set[bytes]]]

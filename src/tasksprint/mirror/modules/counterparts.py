@@ -8,8 +8,8 @@ from typing import Any
 
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.rebound_objects import ReboundObjects
-from tasksprint.worker.pickling import layout, trial_copies
-from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.pickling import layout, trial_copies
+from tasksprint.pickling.layout import MISSING, Step
 
 
 class Unavailable(Exception):

@@ -15,7 +15,7 @@ from functools import cached_property
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import by_value, layout, trial_copies
+from tasksprint.pickling import by_value, layout, trial_copies
 
 
 class StandIns:

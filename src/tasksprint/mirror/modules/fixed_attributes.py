@@ -24,11 +24,11 @@ from typing import Any
 from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.mirror.reading.resolved_paths import is_user_scope
 from tasksprint.mirror.reading.script_code import ScriptCode
-from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.by_value import CachedFunction
-from tasksprint.worker.pickling.layout import SET_BY_PYTHON
-from tasksprint.worker.pickling.lazy_imports import LazyImport
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.pickling import layout
+from tasksprint.pickling.by_value import CachedFunction
+from tasksprint.pickling.layout import SET_BY_PYTHON
+from tasksprint.pickling.lazy_imports import LazyImport
+from tasksprint.pickling.module_locations import is_library, may_be_user_module
 
 _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")

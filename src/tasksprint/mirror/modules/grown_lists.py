@@ -14,7 +14,7 @@ from types import FunctionType
 from typing import Any
 
 from tasksprint.mirror.modules.object_graph import Record
-from tasksprint.worker.pickling import by_value, layout, trial_copies
+from tasksprint.pickling import by_value, layout, trial_copies
 
 
 class GrownLists:

@@ -14,8 +14,8 @@ from tasksprint.mirror import differences
 from tasksprint.mirror.copies.initializer_stores import are_alike, note_loss
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.counterparts import Counterparts
-from tasksprint.worker.pickling import layout, trial_copies
-from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.pickling import layout, trial_copies
+from tasksprint.pickling.layout import MISSING, Step
 
 
 class InitializedFields:

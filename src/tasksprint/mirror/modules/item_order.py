@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_64_intdigest
 
 from tasksprint.mirror.modules.object_graph import fingerprint
-from tasksprint.worker.pickling import by_value, layout
+from tasksprint.pickling import by_value, layout
 
 LABEL_DEPTH, LABEL_FIELDS = 3, 50  # A label leaves out deeper objects, and those with more fields.
 

@@ -1,6 +1,6 @@
 """Gives a worker the script's version of each *leaf*, an object of a module that is compared through its pickle.
 
-Sets, deques, named tuples and containers beyond the limits in `worker.pickling.layout` are leaves too, and are copied
+Sets, deques, named tuples and containers beyond the limits in `pickling.layout` are leaves too, and are copied
 whole if they differ. The lists, dicts, sets and deques among them still share their items if they are in one module and
 have all changed before the first call. Otherwise an object that only leaves hold may become two objects.
 
@@ -24,10 +24,10 @@ from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.counterparts import Counterparts, Unavailable
 from tasksprint.mirror.modules.factory_classes import StandIns
 from tasksprint.mirror.modules.object_graph import Record
+from tasksprint.pickling import call_inputs, layout, trial_copies, unpickling
+from tasksprint.pickling.layout import MISSING
+from tasksprint.pickling.shared_memory import is_in_file
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import given, layout, trial_copies, unpickling
-from tasksprint.worker.pickling.layout import MISSING
-from tasksprint.worker.pickling.shared_memory import is_in_file
 
 
 class Leaves:
@@ -179,7 +179,7 @@ class Leaves:
 
     def _load(self, data: Any, replacements: Mapping[int, Any] = {}) -> Any:
         try:
-            pickled, buffers = given.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
+            pickled, buffers = call_inputs.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
             unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
             unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
             unpickler.replacements = replacements

@@ -33,12 +33,12 @@ from tasksprint.mirror.modules.fixed_attributes import (
 from tasksprint.mirror.modules.object_graph import Record
 from tasksprint.mirror.modules.rebound_objects import is_shared
 from tasksprint.mirror.reading.script_code import POSITIONS, ScriptCode
+from tasksprint.pickling import blobs, by_value, bytecode, effects, layout, sentinels, trial_copies
+from tasksprint.pickling.by_value import NAMED
+from tasksprint.pickling.layout import Step
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
+from tasksprint.pickling.shared_memory import updated_file
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, sentinels, trial_copies
-from tasksprint.worker.pickling.by_value import NAMED
-from tasksprint.worker.pickling.layout import Step
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
-from tasksprint.worker.pickling.shared_memory import updated_file
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.

@@ -29,12 +29,12 @@ from tasksprint.mirror.modules.module_objects import Described, ModuleObjects
 from tasksprint.mirror.modules.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.mirror.reading import script_code
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
+from tasksprint.pickling import blobs, bytecode, effects, layout, transient
+from tasksprint.pickling.by_value import NAMED, makers_of
+from tasksprint.pickling.module_locations import may_be_user_module
+from tasksprint.pickling.shared_memory import digest_of_map, updated_file
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.user_code import Module
-from tasksprint.worker.pickling import blobs, bytecode, effects, layout, transient
-from tasksprint.worker.pickling.by_value import NAMED, makers_of
-from tasksprint.worker.pickling.module_locations import may_be_user_module
-from tasksprint.worker.pickling.shared_memory import digest_of_map, updated_file
 
 # Smaller leaves are part of the snapshot up to this total, and the others are uploaded. The file of a MapReduce job
 # must hold everything, so it has only the digests of those that the script does not assign, and fails if one differs.

@@ -34,12 +34,12 @@ from tasksprint.mirror.modules.initialized_fields import InitializedFields
 from tasksprint.mirror.modules.leaves import Leaves
 from tasksprint.mirror.modules.object_graph import KEEP, Record
 from tasksprint.mirror.modules.open_files import OpenFiles
+from tasksprint.pickling import by_value, bytecode, effects, layout, transient
+from tasksprint.pickling.layout import MISSING, SET_BY_PYTHON, Step
+from tasksprint.pickling.state_reducers import dicts_assigned
+from tasksprint.pickling.unsendable import Unsendable
 from tasksprint.worker.caller_code.main import lookup
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import by_value, bytecode, effects, layout, transient
-from tasksprint.worker.pickling.layout import MISSING, SET_BY_PYTHON, Step
-from tasksprint.worker.pickling.state_reducers import dicts_assigned
-from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
 

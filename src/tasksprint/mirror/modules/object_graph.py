@@ -23,8 +23,8 @@ from xxhash import xxh3_64_intdigest
 from tasksprint.mirror import differences
 from tasksprint.mirror.modules.array_memory import Placement
 from tasksprint.mirror.modules.cached_functions import Contents
-from tasksprint.worker.pickling import layout, trial_copies
-from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.pickling import layout, trial_copies
+from tasksprint.pickling.layout import Route, Step
 
 # The kinds of record. The comments say what `Record.content` holds.
 ROOT = 0  # The namespace of a module, or of a library's class. As for NAMED.

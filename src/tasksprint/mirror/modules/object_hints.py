@@ -15,8 +15,8 @@ from tasksprint.mirror.modules.item_order import Items
 from tasksprint.mirror.modules.module_objects import NumberedObject
 from tasksprint.mirror.modules.rebound_objects import cached_keys
 from tasksprint.mirror.reading.script_code import ScriptCode
-from tasksprint.worker.pickling.effects import ASSIGNS
-from tasksprint.worker.pickling.layout import Route, is_atom
+from tasksprint.pickling.effects import ASSIGNS
+from tasksprint.pickling.layout import Route, is_atom
 
 Nodes = Mapping[int, NumberedObject]
 

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tasksprint.mirror.modules.object_graph import Records, fingerprint
-from tasksprint.worker.pickling.layout import signature
-from tasksprint.worker.pickling.shared_memory import digest_of_map
-from tasksprint.worker.pickling.transient import file_of, rows_in_memory
+from tasksprint.pickling.layout import signature
+from tasksprint.pickling.shared_memory import digest_of_map
+from tasksprint.pickling.transient import file_of, rows_in_memory
 
 
 class OpenFiles:

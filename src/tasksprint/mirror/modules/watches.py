@@ -14,8 +14,8 @@ from tasksprint.mirror.copies import seals
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.module_objects import NumberedObject
 from tasksprint.native import referents
-from tasksprint.worker.pickling import layout, shared_memory
-from tasksprint.worker.pickling.module_locations import may_be_user_module
+from tasksprint.pickling import layout, shared_memory
+from tasksprint.pickling.module_locations import may_be_user_module
 
 ARRAY_BYTES = 16 << 10
 

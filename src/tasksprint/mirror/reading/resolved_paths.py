@@ -1,4 +1,4 @@
-"""Finds the objects that the paths in a piece of code stand for (see `worker.pickling.effects`), without running it."""
+"""Finds the objects that the paths in a piece of code stand for (see `pickling.effects`), without running it."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from inspect import CO_OPTIMIZED, getattr_static
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeVar
 
-from tasksprint.worker.pickling import effects
-from tasksprint.worker.pickling.effects import Effect, Path
-from tasksprint.worker.pickling.layout import MISSING, global_at
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
+from tasksprint.pickling import effects
+from tasksprint.pickling.effects import Effect, Path
+from tasksprint.pickling.layout import MISSING, global_at
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
 
 _T = TypeVar("_T")
 

@@ -30,9 +30,9 @@ from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.mirror.imports import library_stores
 from tasksprint.mirror.imports.module_uses import ModuleUses
 from tasksprint.mirror.reading.resolved_paths import Code, by_parameter, called_from, in_order, is_user_scope
-from tasksprint.worker.pickling import bytecode, effects
-from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import (
+from tasksprint.pickling import bytecode, effects
+from tasksprint.pickling.effects import ASSIGNS, IMPORTS, Effect
+from tasksprint.pickling.layout import (
     CONTAINER_ITEMS,
     SET_BY_PYTHON,
     global_at,
@@ -42,7 +42,7 @@ from tasksprint.worker.pickling.layout import (
     own_dict,
     step_text,
 )
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_library, may_be_user_module
 
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_UNSENDABLE_MAX = 200, 2_000

@@ -19,7 +19,7 @@ from types import CellType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
 from tasksprint.mirror import differences
-from tasksprint.worker.pickling import blobs, layout, trial_copies
+from tasksprint.pickling import blobs, layout, trial_copies
 
 SEARCHED_COPIES = 100  # Finding all holders of an object takes a pass over the heap.
 _HAS_GC = 1 << 14  # Py_TPFLAGS_HAVE_GC

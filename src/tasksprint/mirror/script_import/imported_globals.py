@@ -12,8 +12,8 @@ from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.mirror.copies.lenders import value_of
 from tasksprint.mirror.copies.sent_globals import Checked
 from tasksprint.mirror.script_import import script_source
+from tasksprint.pickling import by_value, effects, layout
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import by_value, effects, layout
 
 
 def source_entry(needed: Checked, taken: set[str], *, is_wanted: bool, initializes: bool) -> Pickled | None:

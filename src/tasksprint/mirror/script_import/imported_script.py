@@ -14,11 +14,11 @@ from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.script_import import taken_globals
 from tasksprint.mirror.script_import.held_globals import HeldGlobals, Pair
 from tasksprint.mirror.script_import.taken_globals import Source, TakenGlobal
+from tasksprint.pickling import by_value, layout, shared_memory
+from tasksprint.pickling.layout import MISSING, global_at
+from tasksprint.pickling.module_locations import SPAWNED
+from tasksprint.pickling.unsendable import Unsendable
 from tasksprint.worker.caller_code.main import name_in
-from tasksprint.worker.pickling import by_value, layout, shared_memory
-from tasksprint.worker.pickling.layout import MISSING, global_at
-from tasksprint.worker.pickling.module_locations import SPAWNED
-from tasksprint.worker.pickling.unsendable import Unsendable
 
 
 class ImportedScript:

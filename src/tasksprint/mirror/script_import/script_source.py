@@ -25,10 +25,10 @@ from tasksprint.executor.caller_code.imported_code import (
 )
 from tasksprint.limits import MIB
 from tasksprint.mirror.script_import.taken_globals import CONTAINERS, follow, is_set
-from tasksprint.worker.pickling import by_value, bytecode, effects, layout
-from tasksprint.worker.pickling.effects import Effect, Path
-from tasksprint.worker.pickling.layout import Route
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.pickling import by_value, bytecode, effects, layout
+from tasksprint.pickling.effects import Effect, Path
+from tasksprint.pickling.layout import Route
+from tasksprint.pickling.module_locations import is_library, may_be_user_module
 
 
 class GuardedScript(NamedTuple):

@@ -17,8 +17,8 @@ from types import GeneratorType
 from typing import Any, NamedTuple
 
 from tasksprint.mirror import differences
-from tasksprint.worker.pickling import layout, transient, trial_copies
-from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.pickling import layout, transient, trial_copies
+from tasksprint.pickling.layout import Route, Step
 
 SOURCE = "$script.code"  # The entry of a table that holds the script.
 # What the methods of these classes do can be repeated.

@@ -16,7 +16,7 @@ from tasksprint.client.logs import job_logs, node_output_tail, task_times
 from tasksprint.client.logs import recent_activity as client_recent
 from tasksprint.client.results import input_cache, input_tracker, inventory, segmented_dict
 from tasksprint.coordinator.core import compaction, coordinator, proposal_queue
-from tasksprint.coordinator.requests import requests
+from tasksprint.coordinator.requests import job_watches
 from tasksprint.coordinator.schedulers import handover, scheduler_instance, scheduler_instances
 from tasksprint.coordinator.shell import job_files, recent_activity
 from tasksprint.paxos import acceptor as paxos_acceptor
@@ -39,7 +39,7 @@ from tasksprint.view.placement import capacity, placement, task_queues
 from tasksprint.view.results import result_cache, result_copies, result_locations
 from tasksprint.view.state import cluster_state as view_world
 from tasksprint.view.state import snapshot, task_pages
-from tasksprint.view.tasks import dependencies, reports, suspects, tasks, tombstones
+from tasksprint.view.tasks import dependencies, reports, retries, suspects, tasks, tombstones
 from tasksprint.wire import results
 
 CAPS_STREAM = 0xCA95
@@ -124,7 +124,7 @@ def shrink_cluster(world: World, patch: Patch) -> None:
     patch.set(limits, "SCHEDULER_ANSWER_MS", 3_000)  # A hanging scheduler must time out within the run.
     # A task fails once too many clients have died while running it. Raise that limit, or the injected client crashes
     # would fail jobs.
-    patch.set(tasks, "CLIENT_DEATHS", 1_000)
+    patch.set(retries, "CLIENT_DEATHS", 1_000)
     if not world.about and world.seed % 7 == 1:  # A random draw would shift all later ones.
         patch.set(suspects, "CLIENT_DEATHS", 1)  # Tasks then often wait for their clients, but do not fail.
     patch.set(handover, "HANDOVERS_MAX", 1_000)
@@ -170,7 +170,7 @@ def shrink_cluster(world: World, patch: Patch) -> None:
     if world.chance(300):
         few = world.between(1, 5)
         patch.set(scheduler_instances, "FEED_EVENTS", few)
-        patch.set(requests, "OUTPUTS_PER_UPDATE", few)
+        patch.set(job_watches, "OUTPUTS_PER_UPDATE", few)
         patch.set(jobs, "PINNED_PER_ENTRY", few)
     if world.has("programs", world.chance(300)):
         # With this chunk size, even small programs are sent in several chunks.

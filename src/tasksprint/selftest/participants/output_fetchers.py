@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter, SimulatedUser
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter, SimulatedUser
 from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
@@ -64,7 +64,7 @@ class OutputRetention:
     def __init__(self, world: World) -> None:
         self.happens = world.has("keeping", world.seed % 8 == 2 and not world.about)
 
-    def plan(self, plan: Plan) -> None:
+    def plan(self, plan: JobPlan) -> None:
         if self.happens:
             plan.spec = replace(plan.spec, keep=True)
 
@@ -84,7 +84,7 @@ class OutputRetention:
             if submitter.plan.job_id not in kept:
                 continue
             name = f"{submitter.name}-again"
-            plan = Plan(submitter.plan.spec, submitter.plan.job_id, None)
+            plan = JobPlan(submitter.plan.spec, submitter.plan.job_id, None)
             again = LaterFetcher(cluster, name, plan, cluster.folder / name, submitter.proof)
             again.start()
             until(lambda: again.outcome is not None, FETCHED_US, "retained outputs cannot be fetched")  # noqa: B023

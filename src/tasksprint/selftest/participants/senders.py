@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter, SimulatedUser
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter, SimulatedUser
 from tasksprint.selftest.workloads.scripts import JobAnswer, text
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.messages import send
 from tasksprint.view.operations import JobSpec
 
 
-def listening(job_id: str, count: int) -> Plan:
-    """Return the `Plan` (specification and expected answer) of a job that ends after receiving `count` messages."""
+def listening(job_id: str, count: int) -> JobPlan:
+    """Return the `JobPlan` (specification and expected answer) of a job that ends after receiving `count` messages."""
     spec = JobSpec("listener", ["listener"], ["node"], text({"n": count}), 1)
-    return Plan(spec, job_id, JobAnswer("done", text([*range(count)]), {}, {}))
+    return JobPlan(spec, job_id, JobAnswer("done", text([*range(count)]), {}, {}))
 
 
 class SimulatedSender(SimulatedUser):

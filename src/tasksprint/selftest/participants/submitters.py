@@ -44,7 +44,7 @@ class SimulatedUser(Host):
 
 
 @dataclass(slots=True)
-class Plan:
+class JobPlan:
     """A job to submit, and its expected answer."""
 
     spec: JobSpec
@@ -56,7 +56,7 @@ class Plan:
     @classmethod
     def of_script(
         cls, script: str, args: Any, seed: int, job_id: str, cancel_us: int = 0, program: bytes = b""
-    ) -> Plan:
+    ) -> JobPlan:
         hash = hashlib.sha256(program).hexdigest() if program else ""
         spec = JobSpec(script, [script], ["node"], text(args), seed, hash)
         expected = undisturbed(script, args, seed) if ALL_SCRIPTS[script].repeatable else None
@@ -66,7 +66,9 @@ class Plan:
 class SimulatedSubmitter(SimulatedUser):
     """Submits one job and follows it to its end. The result is in `outcome` and `files`."""
 
-    def __init__(self, cluster: SimulatedCluster, name: str, plan: Plan, folder: Path, proof: bytes = SECRET) -> None:
+    def __init__(
+        self, cluster: SimulatedCluster, name: str, plan: JobPlan, folder: Path, proof: bytes = SECRET
+    ) -> None:
         super().__init__(cluster, name, proof, folder)
         self.plan = plan
         self.is_logged: Callable[[str], bool] = lambda job_id: True

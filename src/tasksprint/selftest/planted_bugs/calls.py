@@ -5,6 +5,7 @@ Executor).
 from __future__ import annotations
 
 from tasksprint.coordinator.requests import callers
+from tasksprint.coordinator.requests.dead_callers import DeadCallers
 from tasksprint.selftest.plant_registry import plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.submitter.caller_job import CallerJob
@@ -27,7 +28,7 @@ def heard_ends_forgotten(patch: Patch) -> None:
 @plant("callers", "crash leader")
 def job_outlives_caller(patch: Patch) -> None:
     """A job without a name keeps running after its caller has died."""
-    patch.set(callers.Callers, "_end_after", lambda self, job, delay_ms: None)
+    patch.set(DeadCallers, "_end_after", lambda self, machine, job, delay_ms: None)
 
 
 @plant("callers", "crash leader")

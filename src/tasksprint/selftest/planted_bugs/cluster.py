@@ -17,7 +17,7 @@ from tasksprint.coordinator.core import coordinator, effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.core.outbox import Outbox
 from tasksprint.coordinator.requests.client_requests import Sessions
-from tasksprint.coordinator.requests.requests import HeldRequests
+from tasksprint.coordinator.requests.held_requests import HeldRequests
 from tasksprint.coordinator.schedulers import scheduler_instances, standby_feed
 from tasksprint.coordinator.schedulers.early_event import EarlyEvent
 from tasksprint.coordinator.schedulers.handover import PROGRAM, Handover

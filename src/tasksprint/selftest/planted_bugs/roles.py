@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tasksprint.coordinator.requests import authorization, requests
+from tasksprint.coordinator.requests import authorization, held_requests, status_queries
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.coordinator.shell import backups
 from tasksprint.selftest.plant_registry import CLUSTER, plant
@@ -22,7 +22,7 @@ def backup_without_log(patch: Patch) -> None:
 @plant(CLUSTER, "roles")
 def jobs_of_others_shown(patch: Patch) -> None:
     """A user who joined with a token can see every job."""
-    for module in (requests, authorization):
+    for module in (status_queries, authorization):
         patch.set(module, "not_yours", lambda *job: "")
 
 
@@ -42,7 +42,7 @@ def guest_on_any_coordinator(patch: Patch) -> None:
 def missed_removal_not_repeated(patch: Patch) -> None:
     """A client that returns is not told of the jobs that were removed while it was away."""
     patch.wrap(
-        requests.HeldRequests,
+        held_requests.HeldRequests,
         "poll",
         lambda poll: (
             lambda self, machine, link, message, now_ms: poll(

@@ -40,7 +40,7 @@ from tasksprint.selftest.participants.operators import Operator
 from tasksprint.selftest.participants.output_fetchers import OutputRetention
 from tasksprint.selftest.participants.roles import Roles
 from tasksprint.selftest.participants.senders import SimulatedSender, listening
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter
 from tasksprint.selftest.participants.visitors import Visitor
 from tasksprint.selftest.workloads.edge_case_scripts import FAST, FIRST_JOBS, LIAR
 from tasksprint.selftest.workloads.job_plans import plan_job, protocol_violators
@@ -271,7 +271,7 @@ class CheckedCluster(SimulatedCluster):
             client.slots, client.memory = max(client.slots, 2), 2 * MIB
         return client
 
-    def add_submitter(self, plan: Plan, *, within_ms: int) -> None:
+    def add_submitter(self, plan: JobPlan, *, within_ms: int) -> None:
         name = f"command-{len(self.submitters)}"
         self.retention.plan(plan)
         submitter = SimulatedSubmitter(self, name, plan, self.folder / name, self.roles.proof(SUBMITTER, name))

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from tasksprint import limits
 from tasksprint.selftest.checkers.progress import ProgressChecker
 from tasksprint.selftest.observers.failure_report import describe_job
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter
 from tasksprint.selftest.scenarios.checked_cluster import SAFETY_US, CheckedCluster
 from tasksprint.selftest.workloads.scripts import JobAnswer
 from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
@@ -37,8 +37,8 @@ class Job:
     spec: JobSpec
     files: bytes = b""  # The packed program files.
 
-    def plan(self, expected: JobAnswer | None) -> Plan:
-        return Plan(self.spec, "0" * 32, expected, program=self.files)
+    def plan(self, expected: JobAnswer | None) -> JobPlan:
+        return JobPlan(self.spec, "0" * 32, expected, program=self.files)
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tasksprint import limits
-from tasksprint.selftest.participants.submitters import Plan
+from tasksprint.selftest.participants.submitters import JobPlan
 from tasksprint.selftest.workloads.edge_case_scripts import FIRST_JOBS, LIMITED, TASKS_MAX
 from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, SCRIPTS
 from tasksprint.sim.runtime.world import MS_US, World
@@ -18,7 +18,7 @@ SCHEDULERS, NODES = 10, 3
 VIOLATORS_STREAM = 0x0DD
 
 
-def plan_job(world: World, number: int, folder: Path) -> Plan:
+def plan_job(world: World, number: int, folder: Path) -> JobPlan:
     """Return the specification and expected answer of a job with a random test scheduler and size. Its program files,
     if any, are created in `folder`.
     """
@@ -34,7 +34,7 @@ def plan_job(world: World, number: int, folder: Path) -> Plan:
     return plan_script(world, number, folder, script, count, world.between(0, 2_000))
 
 
-def plan_script(world: World, number: int, folder: Path, script: str, count: int, delay_ms: int) -> Plan:
+def plan_script(world: World, number: int, folder: Path, script: str, count: int, delay_ms: int) -> JobPlan:
     """Plan a job of about `count` tasks. Random draws decide whether the job has program files, and whether it is
     cancelled.
     """
@@ -49,10 +49,10 @@ def plan_script(world: World, number: int, folder: Path, script: str, count: int
         (source / "data").write_bytes(job_id.encode() + bytes(size))
         program = pack_program(source)
     world.counters.hit(f"job {script}")
-    return Plan.of_script(script, args, seed, job_id, cancel_us, program)
+    return JobPlan.of_script(script, args, seed, job_id, cancel_us, program)
 
 
-def protocol_violators(world: World) -> Iterator[Plan]:
+def protocol_violators(world: World) -> Iterator[JobPlan]:
     """In some runs, yield many small jobs whose programs each violate a protocol in a different way."""
     if not world.has("misfits", world.seed % 16 == 14 and not world.about):
         return
@@ -62,4 +62,4 @@ def protocol_violators(world: World) -> Iterator[Plan]:
     schedulers = [("illegal_scheduler", 2 * (SCHEDULERS * turn + place) + place % 2) for place in range(SCHEDULERS)]
     nodes = [("illegal_node", TASKS_MAX + NODES * turn + place) for place in range(NODES)]
     for script, count in schedulers + nodes:
-        yield Plan.of_script(script, {"n": count}, rng.between(0, 1 << 60), f"f{rng.between(0, 1 << 60):031x}")
+        yield JobPlan.of_script(script, {"n": count}, rng.between(0, 1 << 60), f"f{rng.between(0, 1 << 60):031x}")

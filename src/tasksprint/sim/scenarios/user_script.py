@@ -20,7 +20,7 @@ from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 from tasksprint.sim.scenarios.cluster import waits
 from tasksprint.sim.scenarios.script_cluster import ScriptCluster
 from tasksprint.view.placement import gpu_labels
-from tasksprint.view.tasks import tasks
+from tasksprint.view.tasks import retries
 
 CLIENTS, SLOTS, GPUS = 3, 8, ("0", "1")  # The default size of the cluster, and the GPUs of each client.
 GATHER_US = 2 * SECOND_US  # Without faults, every client has registered by this time.
@@ -116,7 +116,7 @@ class UserScriptCluster(ScriptCluster):
 
     def _prepare(self, patch: Patch) -> None:
         # Real machines rarely die so often that a call is suspected of killing them.
-        patch.set(tasks, "CLIENT_DEATHS", 1_000)
+        patch.set(retries, "CLIENT_DEATHS", 1_000)
         self._prepare_guests(patch)
 
     def add_client(self, *, start: bool = True) -> None:

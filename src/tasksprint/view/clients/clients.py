@@ -18,7 +18,7 @@ from tasksprint.view.results import checkpoints, result_copies
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Client, JobState, process_of
-from tasksprint.view.tasks import attempts, dependencies, restarts, suspects, tasks, time_limits
+from tasksprint.view.tasks import attempts, dependencies, expiring_clients, restarts, retries, suspects, tasks
 from tasksprint.view.tasks.reports import session, smallest_window
 from tasksprint.view.vocabulary import DIED, EXPIRED, LEFT, NEW_PROCESS
 
@@ -59,7 +59,7 @@ def register(state: ClusterState, operation: Register) -> None:
     client.window = smallest_window(state, client)
     if state.rules.knows_time_limits:
         client.joined_ms = old.joined_ms if old is not None and is_same_process else state.time_ms
-        time_limits.set_limit(state, client, operation.left_ms)
+        expiring_clients.set_limit(state, client, operation.left_ms)
     state.clients.pop(client.id, None)
     state.clients[client.id] = client
     state.live_clients[client.id] = None
@@ -130,16 +130,16 @@ def leave(state: ClusterState, operation: Leave) -> None:
     if client is None:
         state.refuse("no such session")
         return
-    has_expired = time_limits.has_expired(state, client)
+    has_expired = expiring_clients.has_expired(state, client)
     for number, task_number, ran_ms in operation.running:
         job = state.try_work_on(number)
         task = job.tasks.get(task_number) if job is not None else None
         if job is None or task is None:
             continue
-        if has_expired and (error := time_limits.interrupt(state, job, task, client, ran_ms)):
+        if has_expired and (error := expiring_clients.interrupt(state, job, task, client, ran_ms)):
             tasks.fail(state, job, task, error)
         elif task_number in client.attempts.get(number, ()):
-            cause, left = (EXPIRED, time_limits.chances_left(job, task_number)) if has_expired else (LEFT, 0)
+            cause, left = (EXPIRED, expiring_clients.chances_left(job, task_number)) if has_expired else (LEFT, 0)
             restarts.record(state, job, task, client, cause, left=left)
     state.current_job = NO_JOB
     mark_dead(state, client, counts=False)
@@ -229,7 +229,7 @@ def end_attempt(
         is_blamed, may_acquit = counts and may_have_run, state.rules.acquits_stalled_clients
         if is_blamed and may_acquit:
             suspects.blame(state, job, task, client)
-        tasks.client_died(state, job, task, attempt, counts=is_blamed and not may_acquit)
+        retries.client_died(state, job, task, attempt, counts=is_blamed and not may_acquit)
         if has_died and may_have_run and not task.is_suspect:
             restarts.record(state, job, task, client, DIED, detail, left=CLIENT_DEATHS - task.deaths)
 

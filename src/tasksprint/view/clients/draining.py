@@ -20,7 +20,7 @@ from tasksprint.view.placement import backoff, capacity
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import DONE, PARKED, Client, Draining, JobState, process_of
-from tasksprint.view.tasks import time_limits
+from tasksprint.view.tasks import expiring_clients
 
 # The maximum number of results being copied from one draining client at a time. This also limits the number of copy
 # requests that one tick sends.
@@ -40,7 +40,7 @@ def drain(state: ClusterState, operation: Drain) -> None:
     if client is None or not client.alive:
         state.refuse("drain: no such client")
         return
-    time_limits.set_limit(state, client, operation.left_ms)
+    expiring_clients.set_limit(state, client, operation.left_ms)
     if not operation.begins:
         cancel(state, client)
     elif client.draining is None:

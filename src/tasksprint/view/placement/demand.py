@@ -11,7 +11,7 @@ from tasksprint.view.placement import task_queues
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import ASIDE, READY, Client, JobState, Need, QueueKey, Reserved, Task
-from tasksprint.view.tasks import time_limits, vote_tally
+from tasksprint.view.tasks import expiring_clients, vote_tally
 
 # These limits keep the query short, because the leader answers it on its event loop.
 QUEUES_READ = 1_000  # The maximum number of task queues read for each job and kind of attempt.
@@ -49,7 +49,7 @@ def measure(state: ClusterState) -> Demand:
     for job, task, count in _unassigned(state):
         need = guests.chosen_need(task_queues.need_of(task))  # An autoscaler cannot tell where a sandbox will work.
         tasks[need] += count
-        if has_limits and time_limits.needs_time(job, task) and any(time_limits.refusals(state, job, task)):
+        if has_limits and expiring_clients.needs_time(job, task) and any(expiring_clients.refusals(state, job, task)):
             refused[need] += count
     for source in (_reruns(state), _actors(state), *(_assigned(state, client) for client in clients)):
         for need, count in source:

@@ -22,7 +22,7 @@ Complications:
 - While a job's scheduler is far behind, no more of its tasks are placed, except the one that an ordered scheduler is
   waiting for.
 - A task with a `limit` reaches the queues only once it has a permit (`permits`).
-- A client may refuse a task because its time limit is too near (`time_limits`). The task then waits as an urgent one,
+- A client may refuse a task because its time limit is near (`expiring_clients`). The task then waits as an urgent one,
   so that it does not block its queue, and is the first to get a new client.
 """
 
@@ -67,7 +67,7 @@ from tasksprint.view.placement.task_queues import (
 from tasksprint.view.results import checkpoints, result_locations
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import ASIDE, READY, WAITING, Client, ClientPool, JobState, Need, QueueKey, Task
-from tasksprint.view.tasks import failover, time_limits, vote_tally
+from tasksprint.view.tasks import expiring_clients, failover, vote_tally
 from tasksprint.view.tasks.attempts import attach
 from tasksprint.view.vocabulary import MAIL
 
@@ -184,7 +184,7 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
         offered = state.clients.get(split_given_arguments(task.args)[1])
         if offered is not None and is_in_pool(state, offered, pool):
             client = offered
-    if client.ends_ms and (client := time_limits.choose(state, job, task, client, pool)) is None:
+    if client.ends_ms and (client := expiring_clients.choose(state, job, task, client, pool)) is None:
         return kind != WAITING and set_aside(state, key, task)
     take_out(state, key, task.number)
     attach(state, job, task, client, kind)
@@ -204,7 +204,7 @@ def set_aside(state: ClusterState, key: QueueKey, task: Task) -> bool:
     """Make a task urgent that every client with capacity has refused. Return False if it stays in its queue."""
     job = state.jobs[key.job]
     if task.number not in job.cut_off and (
-        len(state.urgent) >= SET_ASIDE_MAX or not time_limits.is_refused_by_all(state, job, task)
+        len(state.urgent) >= SET_ASIDE_MAX or not expiring_clients.is_refused_by_all(state, job, task)
     ):
         return False
     take_out(state, key, task.number)
@@ -283,7 +283,7 @@ def place_run(state: ClusterState, job: JobState) -> None:
         task = job.tasks[number]
         if task.spec.replicas > 1 or not waits_here(state, job, task, READY):
             break
-        if client.ends_ms and time_limits.refuses(state, job, task, client):
+        if client.ends_ms and expiring_clients.refuses(state, job, task, client):
             break
         queue.discard(number)
         attach(state, job, task, client, READY)
@@ -415,7 +415,7 @@ def attach_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
         if client.ends_ms and client.draining is None:
             pool = unpaused(job, kind, need_of(task), within_limits=False)
             avoided = [*ruled_out(state, job, task), *(attempt.client for attempt in task.attempts)]
-            if (client := time_limits.choose(state, job, task, client, pool, avoided)) is None:
+            if (client := expiring_clients.choose(state, job, task, client, pool, avoided)) is None:
                 return False
         attach(state, job, task, client, kind)
     del state.urgent[job.number, task.number]
@@ -515,7 +515,7 @@ def may_move_to(state: ClusterState, job: JobState, task: Task, client: Client) 
 
     A task must be taken out of a queue only for such a client. Otherwise it would return to the same queue.
     """
-    if time_limits.refuses(state, job, task, client):
+    if expiring_clients.refuses(state, job, task, client):
         return False
     avoided = ruled_out(state, job, task)
     has_long_shots = len(set(avoided)) < failover.LONG_SHOTS_MAX or not state.rules.retries_repaired_clients

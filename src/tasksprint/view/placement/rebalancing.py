@@ -22,7 +22,7 @@ from tasksprint.view.placement import backoff, capacity, idle_slots, placement
 from tasksprint.view.placement.task_queues import ONE_SLOT
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import READY, WAITING, Client, ClientPool
-from tasksprint.view.tasks import time_limits
+from tasksprint.view.tasks import expiring_clients
 from tasksprint.view.tasks.reports import smallest_window
 
 STALL_MS: Final = 1_000
@@ -59,7 +59,7 @@ def check_time_left(state: ClusterState, client: Client) -> None:
             task = job.tasks[number]
             free -= task.spec.cores if attempt.kind == READY else 0
             waits = attempt.kind == WAITING or (attempt.kind == READY and free < 0)
-            if waits and len(task.attempts) == 1 and time_limits.refuses(state, job, task, client):
+            if waits and len(task.attempts) == 1 and expiring_clients.refuses(state, job, task, client):
                 backoff.ask_one_back(state, client, job, number, attempt)
     state.current_job = NO_JOB
 

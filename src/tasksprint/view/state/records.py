@@ -379,7 +379,7 @@ class Client(Struct, array_like=True):
     stalled_ms: int = 0  # The cluster time since which the client has had queued tasks without completing any, or 0.
     reserved: Reserved = msgspec.field(default_factory=Reserved)
     # The cluster times at which the session began, and at which a batch system will end it (see
-    # view/tasks/time_limits.py). 0 means unknown.
+    # view/tasks/expiring_clients.py). 0 means unknown.
     joined_ms: int = 0
     ends_ms: int = 0
     replaceable_ms: int = 0  # The cluster time until which an autoscaler offers to replace the client, or 0.
@@ -533,7 +533,7 @@ class RaisedCalls(Struct, array_like=True):
 
 
 class CutOff(NamedTuple):
-    """How time limits have interrupted a task since it last saved a checkpoint (see view/tasks/time_limits.py)."""
+    """How time limits have interrupted a task since it last saved a checkpoint (see view/tasks/expiring_clients.py)."""
 
     longest_ms: int  # The longest of the interrupted runs.
     chances: int  # The number of interrupted runs that count as having had a whole allocation.

@@ -49,7 +49,7 @@ from tasksprint.view.results import checkpoint_reports, checkpoints, result_copi
 from tasksprint.view.state.bitsets import NO_RESULTS
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, DONE, OPEN, READY, Attempt, Client, Event, JobState, Task
-from tasksprint.view.tasks import attempts, dependencies, tasks, votes
+from tasksprint.view.tasks import attempts, dependencies, retries, tasks, votes
 
 GOOD: Final = 0
 # The task read a result that is not recorded yet, but the attempt that produced that result is still live.
@@ -208,7 +208,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
         report = replace(report, raised="")  # Legacy: release 0.3 ignores the field, and all replicas must agree.
     if not report.unfit:
         succeeded(state, job, client)
-    elif tasks.fail_over(state, job, task, attempt, client, "unfit", report.unfit):
+    elif retries.fail_over(state, job, task, attempt, client, "unfit", report.unfit):
         state.notify(client, Drop(job.number, task.number, attempt.number))
         return
     if task.spec.actor and replay.STALE in report.values:
@@ -229,7 +229,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
         return
     problem = validate_values(job, task, report) if report.values or task.spec.keys else ""
     if problem:
-        tasks.try_failed(state, job, task, attempt, "protocol", problem)
+        retries.try_failed(state, job, task, attempt, "protocol", problem)
         return
     accept(state, job, task, attempt, client, report)
 
@@ -312,11 +312,11 @@ def failed(state: ClusterState, job: JobState, task: Task, client: Client, repor
     if report.kind not in backoff.MACHINE_FAULTS:
         moved = False
     elif state.rules.blames_machines:
-        moved = tasks.fail_over(state, job, task, attempt, client, report.kind, report.error)
+        moved = retries.fail_over(state, job, task, attempt, client, report.kind, report.error)
     else:
         moved = earlier_rules.client_failed(state, job, task, attempt, client, report)
     if not moved:
-        tasks.try_failed(state, job, task, attempt, report.kind, report.error)
+        retries.try_failed(state, job, task, attempt, report.kind, report.error)
 
 
 def returned(state: ClusterState, job: JobState, task: Task, client: Client, report: Returned) -> None:

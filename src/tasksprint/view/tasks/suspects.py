@@ -28,7 +28,7 @@ from tasksprint.view.placement.task_queues import place_again
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import Client, JobState, Task
-from tasksprint.view.tasks import tasks
+from tasksprint.view.tasks import retries, tasks
 from tasksprint.view.vocabulary import STALL_REMEDY
 
 
@@ -88,7 +88,7 @@ def judge(state: ClusterState) -> None:
         if found is not None and found[1].is_suspect:
             job, task = found
             undecided = len(awaited(state, task))
-            if not tasks.fail_if_deadly(state, job, task, task.deaths - undecided):
+            if not retries.fail_if_deadly(state, job, task, task.deaths - undecided):
                 if undecided and task.deaths >= CLIENT_DEATHS:
                     continue
                 task.is_suspect = False

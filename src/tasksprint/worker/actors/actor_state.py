@@ -22,15 +22,15 @@ from functools import lru_cache
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling import array_views, blobs, copy_check, sentinels, transient
+from tasksprint.pickling.by_value import NAMED
+from tasksprint.pickling.layout import once_per_class
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.sdk.thread_frames import without_collection
 from tasksprint.worker.actors import put_arrays, tensors
 from tasksprint.worker.actors.outline import Outline
 from tasksprint.worker.actors.outside_state import Route
 from tasksprint.worker.caller_code.main import ResultPickler
-from tasksprint.worker.pickling import array_views, blobs, copy_check, sentinels, transient
-from tasksprint.worker.pickling.by_value import NAMED
-from tasksprint.worker.pickling.layout import once_per_class
 
 _ADDRESS_MIN = 1 << 20  # A smaller integer is not the `id` of an object.
 _OWN_PICKLING = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")

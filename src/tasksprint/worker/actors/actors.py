@@ -26,6 +26,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from xxhash import xxh3_64, xxh3_128
 
+from tasksprint.pickling import blobs, call_inputs
 from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
 from tasksprint.sdk.seeding import torch_seeds, users_seeds
@@ -33,9 +34,9 @@ from tasksprint.worker import running
 from tasksprint.worker.actors import actor_state, fingerprints, saves, steps, tensors
 from tasksprint.worker.actors.outside_state import OutsideState
 from tasksprint.worker.actors.steps import NodeServices, Step
+from tasksprint.worker.current_call import current
 from tasksprint.worker.file_requests import FILES, LACKS_OWN_FILES
 from tasksprint.worker.letters import mailbox
-from tasksprint.worker.pickling import blobs, given
 from tasksprint.worker.process import InitializerFailed
 
 BROKEN = "!"  # A token starts with this, followed by the reason, if the constructor has raised an exception.
@@ -218,7 +219,7 @@ class ActorNode:
         self._code, self._keeps_seeds = step.get("code", 0), step.get("keeps_seeds", False)
         if not self._keeps_seeds:
             users_seeds.modules.clear()
-        given.kept = set(step.get("kept", ()))
+        call_inputs.kept = set(step.get("kept", ()))
         self._outside.begin()
 
     def _has_other_traces(self) -> bool:
@@ -240,7 +241,7 @@ class ActorNode:
         except BaseException as caught:
             steps.leave_if_forked(self._process, 1)
             error = (caught.__cause__ or caught) if isinstance(caught, InitializerFailed) else caught
-            reason = error.error[1] if isinstance(error, given.InputFailed) else describe_error(error)[0]
+            reason = error.error[1] if isinstance(error, call_inputs.InputFailed) else describe_error(error)[0]
             if node.blames_machine(error):
                 node.work.unfit = reason
             check.add("__init__", None, error)
@@ -324,7 +325,7 @@ class ActorNode:
         if not (self._suspended and step.get("may_suspend")):
             return {}
         if not step["calls"]:
-            given.begin(self._node.work)
+            current.begin(self._node.work)
         for seed in step.get("cancels", ()):
             if seed in self._suspended:
                 self._suspended[seed].cancel()
@@ -366,7 +367,7 @@ class ActorNode:
             return _copied(outcome)
 
         self._overlapping = self._overlapping or _event_loop().OverlappingCalls()
-        given.begin(self._node.work)
+        current.begin(self._node.work)
         ended = self._overlapping.run({row[1]: partial(call, *row) for row in step["calls"]}, step["overlap_s"])
         seeds = [row[1] for row in step["calls"]]
         unfinished = [position for position, seed in enumerate(seeds) if seed not in ended]
@@ -414,14 +415,14 @@ class ActorNode:
     def _invoke(self, step: Step, called: Callable[..., Any], seed: int, arguments: Any) -> Any:
         positional, named = arguments
         self._node.work._seed(seed)
-        given.begin(self._node.work)
+        current.begin(self._node.work)
         with self._noticing_seeds(step):
             with self._loop_if_async():
                 value = called(*positional, **named)
             if type(value) is types.CoroutineType:
                 value = self._await(value, seed, may_suspend=step.get("may_suspend", False))
-        if given.current_calls is not None:
-            given.current_calls.complete(value)
+        if current.nested is not None:
+            current.nested.complete(value)
         steps.leave_if_forked(self._process, 0)
         return value
 

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 from operator import getitem, methodcaller
 from typing import Any
 
+from tasksprint.pickling import layout
+from tasksprint.pickling.by_value import Call
+from tasksprint.pickling.layout import MISSING
 from tasksprint.worker.actors import actor_state
 from tasksprint.worker.actors.outside_state import OutsideState, Place
-from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.by_value import Call
-from tasksprint.worker.pickling.layout import MISSING
 
 _MAPPINGS = (dict, OrderedDict, defaultdict, Counter)
 

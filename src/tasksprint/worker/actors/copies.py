@@ -8,9 +8,9 @@ from functools import lru_cache
 from types import FunctionType
 from typing import Any
 
+from tasksprint.pickling import array_views, by_value, copy_check
+from tasksprint.pickling.copy_check import Path, path_text
 from tasksprint.worker.actors import put_arrays
-from tasksprint.worker.pickling import array_views, by_value, copy_check
-from tasksprint.worker.pickling.copy_check import Path, path_text
 
 BUDGET_OBJECTS = 2_000_000
 _kept: list[Any] = []  # Copies whose finalizers could not be turned off, and so must never run.

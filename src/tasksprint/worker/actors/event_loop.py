@@ -17,10 +17,10 @@ from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from tasksprint.pickling import bytecode
+from tasksprint.pickling.module_locations import is_library
 from tasksprint.sdk import inbox
 from tasksprint.worker.actors.outside_state import is_service
-from tasksprint.worker.pickling import bytecode
-from tasksprint.worker.pickling.module_locations import is_library
 
 PAUSE_MIN_S, PAUSE_MAX_S = 0.001, 0.05  # The time between two checks whether the loop is stuck doubles from the first.
 # Only code that runs in the loop resolves the futures of these modules. Any thread may resolve another one.

@@ -20,8 +20,8 @@ from typing import Any
 
 from xxhash import xxh3_64
 
-from tasksprint.worker.pickling import by_value, copy_check, layout, transient
-from tasksprint.worker.pickling.unsendable import Unsendable
+from tasksprint.pickling import by_value, copy_check, layout, transient
+from tasksprint.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 50  # Values that are nested more deeply are compared by type only.
 _BY_REPR = frozenset([float, complex, bool, str, type(None)])

@@ -24,8 +24,8 @@ from types import (
 from typing import Any
 
 from tasksprint.native import referents
+from tasksprint.pickling import blobs, transient
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.pickling import blobs, transient
 
 _CONTAINERS = frozenset([dict, list, tuple, set, frozenset, CellType, partial])
 # The digests of these cannot change. That of a function inside another value is its name.

@@ -15,9 +15,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Sized
 from typing import Any
 
+from tasksprint.pickling import blobs, copy_check
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outside_state import is_library
-from tasksprint.worker.pickling import blobs, copy_check
 
 CHANGE_SAVES = 100  # A save in which the contents have changed counts as this many others.
 

@@ -21,14 +21,14 @@ from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling import blobs, transient
+from tasksprint.pickling.layout import MISSING, SET_BY_PYTHON, has_identity
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.sdk.thread_frames import current_frames
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.globals_watch import GlobalsWatch
 from tasksprint.worker.changed_settings import ChangedSettings
-from tasksprint.worker.pickling import blobs, transient
-from tasksprint.worker.pickling.layout import MISSING, SET_BY_PYTHON, has_identity
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
 
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")

@@ -25,6 +25,8 @@ from importlib import import_module
 from types import FunctionType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling import blobs, by_value, call_inputs, unpickling
+from tasksprint.pickling.module_locations import is_library
 from tasksprint.sdk.seeding import users_seeds
 from tasksprint.worker import changed_settings
 from tasksprint.worker.actors import actor_state, changed_globals, copies, forked, tensors
@@ -32,8 +34,6 @@ from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outline import CheckSchedule
 from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow
-from tasksprint.worker.pickling import blobs, by_value, given, unpickling
-from tasksprint.worker.pickling.module_locations import is_library
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
 # parts that are known to be pickled whole.
@@ -152,13 +152,13 @@ class Saver:
         for place in assigned:
             place.set(outside.original(place))
         try:
-            given.is_checking = True
+            call_inputs.is_checking = True
             copy = _loads(state.pickled, [bytes(each) if each.readonly else bytearray(each) for each in state.buffers])
             again = [str(place) for place, each in assigned.items() if _has_content(place, each)]
             verdict = _Verdict() if state.is_plain else _compare(value, copy, state)
             differing = _differing(copy, state.outline.digests(state.outline.watched))
         finally:
-            given.is_checking = False
+            call_inputs.is_checking = False
             for place, each in present.items():
                 place.set(each)
         return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), differing=differing)

@@ -10,10 +10,10 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypedDict
 
+from tasksprint.pickling import blobs
 from tasksprint.sdk.files import File
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.worker.caller_code.context import Blob
-from tasksprint.worker.pickling import blobs
 from tasksprint.worker.process import Worker
 
 READ_ONLY = "__tasksprint_read_only__"  # The attribute that `tasksprint.read_only` gives a method.

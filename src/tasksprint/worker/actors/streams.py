@@ -19,11 +19,12 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64
 
+from tasksprint.pickling import blobs
 from tasksprint.sdk.faults import describe_error
 from tasksprint.sdk.seeding import users_seeds
 from tasksprint.worker.actors import fingerprints, steps
 from tasksprint.worker.actors.steps import NodeServices, Step
-from tasksprint.worker.pickling import blobs, given
+from tasksprint.worker.current_call import current
 
 BUFFER_BYTES = 16 << 20  # The generator pauses while the items in its buffer are larger than this.
 CANCEL_POLL_S = 0.05
@@ -92,7 +93,7 @@ class StreamNode:
             return
         node.work._seed(seed)
         node.work.share_with_thread()
-        given.begin(node.work)
+        current.begin(node.work)
         self._producer = Producer(node, lambda: called(*positional, **named), called, durable)
         atexit.register(self._producer.close)
 

@@ -16,8 +16,8 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any, Protocol
 
-from tasksprint.worker.pickling import blobs, by_value, exceptions
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, SPAWNED
+from tasksprint.pickling import blobs, by_value, exceptions
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, SPAWNED
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.

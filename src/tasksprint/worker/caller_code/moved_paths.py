@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling import blobs, layout, trial_copies, unpickling
-from tasksprint.worker.pickling.trial_copies import NumberOf
+from tasksprint.pickling import blobs, layout, trial_copies, unpickling
+from tasksprint.pickling.trial_copies import NumberOf
 
 
 class MovedPaths(NamedTuple):

@@ -15,7 +15,7 @@ from tasksprint.basics.names import user_folder_name
 from tasksprint.sdk.inheritance import OWNER
 from tasksprint.worker.caller_code.user_code import UNPACKED
 from tasksprint.worker.packages import children, differences, distributions, on_demand, provision
-from tasksprint.worker.packages.plan import NotInstalled, Plan, of_fields
+from tasksprint.worker.packages.plan import NotInstalled, PackagePlan, of_fields
 
 
 class Provided(NamedTuple):
@@ -34,7 +34,9 @@ def user_folder(environment: Mapping[str, str]) -> Path:
     return packages_folder(environment) / user_folder_name(environment.get(OWNER, ""))
 
 
-def provide(plan: Plan, home: Path, job_folder: Path, read_part: provision.ReadPart, letters: str = "") -> Provided:
+def provide(
+    plan: PackagePlan, home: Path, job_folder: Path, read_part: provision.ReadPart, letters: str = ""
+) -> Provided:
     """Install the requirements, unless that has been done, and watch the imports of what the machine still lacks.
 
     The packages go below `home` if it is writable, and otherwise below `job_folder`. `letters` is the directory whose

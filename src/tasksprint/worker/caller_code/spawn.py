@@ -13,10 +13,10 @@ from contextlib import AbstractContextManager, ExitStack, chdir, nullcontext, su
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, SPAWNED
 from tasksprint.sdk import seeding
 from tasksprint.worker.caller_code import guard, user_code
 from tasksprint.worker.caller_code.main import install_main, name_in
-from tasksprint.worker.pickling.module_locations import SCRIPT_NAMES, SPAWNED
 
 _NOT_IMPORTED = (
     'With state="spawn", calls see only what an import of the script defines. Move the definition out of '

@@ -27,9 +27,9 @@ from types import CodeType, ModuleType
 from typing import IO, Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
+from tasksprint.pickling import bytecode, call_inputs
 from tasksprint.sdk.machine_faults import Unfit, is_disk_error
 from tasksprint.worker.caller_code.moved_paths import MovedPaths
-from tasksprint.worker.pickling import bytecode, given
 
 UNPACKED = ".tasksprint-code"  # In the job's working directory, it holds the unpacked archives.
 REMEDY = "name the package's directory in Executor(files=[...]), and in outputs=[...] if calls write there"
@@ -264,7 +264,7 @@ def _source(archive: Archive, read: Callable[[int], bytes]) -> str | io.BytesIO:
     That file has a few bytes of a pickle around the archive, which ZIP allows.
     """
     if not archive.origins and len(archive.parts) == 1 and isinstance(number := archive.parts[0], int):
-        return os.fspath(given.piece(number))
+        return os.fspath(call_inputs.piece(number))
     return joined(archive.parts, read)
 
 

@@ -22,12 +22,13 @@ from typing import Any
 
 from dask.sizeof import sizeof
 
+from tasksprint.pickling import blobs
 from tasksprint.worker import result_pieces
+from tasksprint.worker.current_call import current
 from tasksprint.worker.integrations.dask_copies import Inspector, Original, is_stateless
 from tasksprint.worker.integrations.dask_exchange import gather, receive
 from tasksprint.worker.integrations.dask_task import check_directories
 from tasksprint.worker.integrations.task_seeds import derive, reseed
-from tasksprint.worker.pickling import blobs, given
 
 Key = Any
 # What a bundle returns: the seconds and the result's bytes for each task that ran, and the fetched values by position.
@@ -58,7 +59,7 @@ class Bundle:
 
     def compute(self) -> Report:
         check_directories(self.directories)
-        is_rerun = given.work.is_rerun
+        is_rerun = current.task.is_rerun
         values, self.inputs = _Values(self.inputs, self.tasks), {}
         report: Report = [], [], {}
         seconds, sizes, fetched = report

@@ -17,9 +17,9 @@ from typing import Any
 
 from dask.utils import Dispatch, methodcaller
 
+from tasksprint.pickling import blobs, by_value
 from tasksprint.worker.caller_code.main import fill_cell
 from tasksprint.worker.integrations.dask_internals import Alias, Dict, Task, TaskRef
-from tasksprint.worker.pickling import blobs, by_value
 
 # The packages of which the tasks of Dask's collections consist.
 LIBRARIES = frozenset(

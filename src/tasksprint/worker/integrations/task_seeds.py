@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 
-from tasksprint.worker.pickling import given
+from tasksprint.worker.current_call import current
 
 
 def derive(*parts: object) -> int:
@@ -18,4 +18,4 @@ def derive(*parts: object) -> int:
 
 def reseed(seed: int) -> None:
     """Seed `random` and `numpy.random` in this node, as the start of a call does."""
-    given.work._seed(seed)
+    current.task._seed(seed)

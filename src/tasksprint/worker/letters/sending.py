@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tasksprint.sdk.machine_faults import Unfit
+from tasksprint.worker.current_call import current
 from tasksprint.worker.letters import mailbox
-from tasksprint.worker.pickling import given
 
 # A call gives up if the script collects no letters from its machine for the script's `grace_s`, and at least this long.
 SILENCE_S = 60.0
@@ -57,24 +57,24 @@ class Run:
     """One run of a call that calls actors."""
 
     def __init__(self) -> None:
-        self.fields = given.seed, 1 + int.from_bytes(os.urandom(8))
+        self.fields = current.seed, 1 + int.from_bytes(os.urandom(8))
 
     def report_exception(self) -> None:
         with suppress(Exception), lock:  # The call's own exception is the one that counts.
-            send(Letter(RAISED, given.seed, -1, given.work.task, "", "", b"", b"", *self.fields))
+            send(Letter(RAISED, current.seed, -1, current.task.task, "", "", b"", b"", *self.fields))
 
 
 def current_run() -> Run:
     """Return the run of the running call, which from now on counts as one that calls actors."""
-    run: Run = given.sender_run or Run()
-    given.sender_run = run
+    run: Run = current.sender_run or Run()
+    current.sender_run = run
     return run
 
 
 def ask(kind: str, contents: bytes) -> bytes:
     """Send a letter that has nothing to do with actors, and wait for its answer."""
     with lock:
-        path = send(Letter(kind, 0, int.from_bytes(os.urandom(8)), given.work.task, arguments=contents))
+        path = send(Letter(kind, 0, int.from_bytes(os.urandom(8)), current.task.task, arguments=contents))
     silence = Silence(path.parent)
     while (answer := mailbox.wait_for(lambda: mailbox.take(path), SILENCE_S / 10)) is None:
         if silence.is_too_long():
@@ -83,9 +83,9 @@ def ask(kind: str, contents: bytes) -> bytes:
 
 
 def post(letter: Letter) -> Path:
-    path = mailbox.folder_of(given.work) / f"{os.urandom(12).hex()}{mailbox.LETTER}"
+    path = mailbox.folder_of(current.task) / f"{os.urandom(12).hex()}{mailbox.LETTER}"
     mailbox.write(path, letter.to_bytes())
-    given.work.send('{"type":"log","text":"","has_letter":true}\n')
+    current.task.send('{"type":"log","text":"","has_letter":true}\n')
     return path
 
 
@@ -102,7 +102,7 @@ def send(letter: Letter) -> Path:
 
 
 def no_script() -> Exception:
-    given.work.unfit = NO_SCRIPT  # The script may still reach another machine.
+    current.task.unfit = NO_SCRIPT  # The script may still reach another machine.
     return Unfit(NO_SCRIPT)
 
 

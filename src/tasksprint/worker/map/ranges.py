@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
+from tasksprint.pickling import blobs
 from tasksprint.sdk.files import File
 from tasksprint.worker.map.range_journal import Journal
-from tasksprint.worker.pickling import blobs
 
 # A further kind of outcome, besides `blobs.VALUE` and `blobs.ERROR`: an exception that another machine might not raise.
 UNFIT = "u"

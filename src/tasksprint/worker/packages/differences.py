@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from tasksprint.worker.packages.distributions import Distribution, public
-from tasksprint.worker.packages.plan import Plan
+from tasksprint.worker.packages.plan import PackagePlan
 
 # A worker imports these for its own use, before it could install another version.
 OWN = frozenset(["cloudpickle", "msgpack", "msgspec", "psutil", "tasksprint", "xxhash"])
 
 
-def is_lacking(name: str, plan: Plan, present: Mapping[str, Distribution]) -> bool:
+def is_lacking(name: str, plan: PackagePlan, present: Mapping[str, Distribution]) -> bool:
     if (here := present.get(name)) is None or public(here.version) != public(plan.versions[name]):
         return True
     # A project's code often changes under one version. Compiled code cannot be compared, because each build differs.
@@ -20,19 +20,19 @@ def is_lacking(name: str, plan: Plan, present: Mapping[str, Distribution]) -> bo
     return copy.record != here.record and copy.digest not in here.read("direct_url.json")
 
 
-def lacking(plan: Plan, present: Mapping[str, Distribution], exempt: Collection[str]) -> list[str]:
+def lacking(plan: PackagePlan, present: Mapping[str, Distribution], exempt: Collection[str]) -> list[str]:
     """Return the script's packages that the machine does not have. The requirements decide about the `exempt` ones."""
     return [
         name for name in plan.contents if name not in OWN and name not in exempt and is_lacking(name, plan, present)
     ]
 
 
-def plan_for(name: str, plan: Plan, present: Mapping[str, Distribution], exempt: Collection[str]) -> Plan:
+def plan_for(name: str, plan: PackagePlan, present: Mapping[str, Distribution], exempt: Collection[str]) -> PackagePlan:
     """Return the plan that installs one of the script's packages."""
     kept = {each: present[each].version for each in present if each in OWN or each in exempt}
     versions = {each: it for each, it in plan.versions.items() if each not in OWN} | kept
     origins = {each: url for each, url in plan.origins.items() if each != name and each not in kept}
-    found = Plan(versions, is_exact=True, origins=origins)
+    found = PackagePlan(versions, is_exact=True, origins=origins)
     options = plan.index_lines
     if name in plan.copies:
         return found._replace(lines=options, files=[plan.copies[name]])

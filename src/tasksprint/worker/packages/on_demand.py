@@ -20,10 +20,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.pickling.module_locations import is_library, is_user_spec
 from tasksprint.worker.packages import differences, distributions, provision
 from tasksprint.worker.packages.distributions import Distribution
-from tasksprint.worker.packages.plan import NotInstalled, Plan
-from tasksprint.worker.pickling.module_locations import is_library, is_user_spec
+from tasksprint.worker.packages.plan import NotInstalled, PackagePlan
 
 RETRY_S = 60.0  # After a failure, imports fail at once for this long. An index may then be back.
 ADVICE = (
@@ -39,7 +39,7 @@ _INSTALL = (
 class Request(NamedTuple):
     """What a worker and its child processes need to know."""
 
-    plan: Plan
+    plan: PackagePlan
     lacking: Sequence[str]  # The packages that the machine lacked when the worker started.
     exempt: Sequence[str]  # Those for which the requirements name another version.
     folders: Sequence[Path]  # Packages go into the first that is writable.
@@ -122,7 +122,7 @@ class Finder:
         _activate(str(packages), {os.path.dirname(each.path) for each in present.values()})
         return ""
 
-    def _install(self, name: str, plan: Plan, present: dict[str, Distribution]) -> str:
+    def _install(self, name: str, plan: PackagePlan, present: dict[str, Distribution]) -> str:
         import subprocess
 
         places = self._request.folders, self._copies, self._request.job_folder

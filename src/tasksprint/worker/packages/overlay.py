@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from tasksprint.worker.packages.distributions import Distribution, bare_metadata, installed, normalized, public
-from tasksprint.worker.packages.plan import RULED_OUT, Plan
+from tasksprint.worker.packages.plan import RULED_OUT, PackagePlan
 
 _STUB = "tasksprint-stub"
 _VERSION = re.compile(r"(\d+!)?\d+(\.\d+)*((a|b|rc)\d+)?(\.post\d+)?(\.dev\d+)?(\+[a-z0-9.]+)?")
@@ -37,7 +37,7 @@ def packages_of(overlay: Path) -> Path:
     return Path(sysconfig.get_path("purelib", "venv", {"base": str(overlay)}))
 
 
-def build(overlay: Path, plan: Plan, present: Mapping[str, Distribution], install: Install) -> str:
+def build(overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], install: Install) -> str:
     """Create the overlay for a machine with the `present` packages. Return "", or the output of a failed installer."""
     if (failure := _build(overlay, plan, present, install)) and plan.repeated:
         # `pip freeze` also lists packages that only the script's machine can get. Each is left until it is imported.
@@ -51,7 +51,7 @@ def build(overlay: Path, plan: Plan, present: Mapping[str, Distribution], instal
 
 
 def _build(
-    overlay: Path, plan: Plan, present: Mapping[str, Distribution], install: Install, later: Iterable[str] = ()
+    overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], install: Install, later: Iterable[str] = ()
 ) -> str:
     """The script's packages that are named in `later` count as installed."""
     venv.EnvBuilder(symlinks=True).create(overlay)
@@ -89,7 +89,7 @@ def _build(
     return failure
 
 
-def _other_versions(plan: Plan) -> set[str]:
+def _other_versions(plan: PackagePlan) -> set[str]:
     """Return the script's packages that a constraint pins to another version."""
     pins = ((normalized(it[1]), it[2]) for it in map(_PINNED_TO.match, plan.constraints) if it)
     return {name for name, version in pins if public(version) != public(plan.versions.get(name, version))}
@@ -123,14 +123,14 @@ def _add_machines_packages(overlay: Path) -> None:
     (packages_of(overlay) / "tasksprint-machine.pth").write_text(line, encoding="ascii")
 
 
-def _attempts(plan: Plan) -> list[Plan]:
+def _attempts(plan: PackagePlan) -> list[PackagePlan]:
     """A machine may not reach the indexes of a lock file. If the files are fixed, it tries only its own one first."""
     own = [line for line in plan.lines if not line.startswith("--extra-index-url")]
     is_fixed = plan.is_exact or all(line.startswith("-") or "--hash" in line for line in own)
     return [plan._replace(lines=own), plan] if is_fixed and len(own) < len(plan.lines) else [plan]
 
 
-def _install(plan: Plan, from_files: set[str], inputs: Path, install: Install) -> tuple[str, set[str]]:
+def _install(plan: PackagePlan, from_files: set[str], inputs: Path, install: Install) -> tuple[str, set[str]]:
     """Return "" or the output of a failed installer, and the packages for which the script's version is ruled out."""
     arguments = ["-r", _written(inputs / "requirements.txt", plan.lines)]
     pinned = from_files | {normalized(it[1]) for it in map(_PINNED.match, (*plan.lines, *plan.constraints)) if it}

@@ -40,7 +40,7 @@ class Contents(NamedTuple):
     entry_points: str  # Its `entry_points.txt`, if that has more than commands.
 
 
-class Plan(NamedTuple):
+class PackagePlan(NamedTuple):
     """The script's packages, and the requirements. Stored calls contain this, so a new field needs a default."""
 
     versions: Mapping[str, str] = {}  # The script's packages, by normalized name.
@@ -80,15 +80,17 @@ class Plan(NamedTuple):
         return _CREDENTIALS.sub("****", text)
 
 
-def of_fields(**fields: Any) -> Plan:
+def of_fields(**fields: Any) -> PackagePlan:
     """Rebuild a plan, without the fields that a later release has added."""
     fields["files"] = [SentFile(*each[: len(SentFile._fields)]) for each in fields["files"]]
     fields["contents"] = {name: Contents(*each) for name, each in fields.get("contents", {}).items()}
     fields["copies"] = {name: SentFile(*each) for name, each in fields.get("copies", {}).items()}
     fields.setdefault("is_exact", bool(fields.get("platform")))  # Legacy: release 0.6 lists a whole environment.
-    return Plan(**{name: value for name, value in fields.items() if name in Plan._fields})
+    return PackagePlan(**{name: value for name, value in fields.items() if name in PackagePlan._fields})
 
 
-def among(settings: Sequence[ProcessSetting], requirements: Sequence[str]) -> Plan:
+def among(settings: Sequence[ProcessSetting], requirements: Sequence[str]) -> PackagePlan:
     """Return the plan in a script's settings. Legacy: calls stored before 0.6 have only their requirements."""
-    return next((of_fields(**fields) for module, *_, fields in settings if module == __name__), Plan({}, requirements))
+    return next(
+        (of_fields(**fields) for module, *_, fields in settings if module == __name__), PackagePlan({}, requirements)
+    )

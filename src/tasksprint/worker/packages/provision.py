@@ -16,7 +16,7 @@ from typing import TextIO
 
 from tasksprint.worker.packages import environments
 from tasksprint.worker.packages.distributions import Distribution
-from tasksprint.worker.packages.plan import PROGRESS, RULED_OUT, NotInstalled, Plan, SentFile
+from tasksprint.worker.packages.plan import PROGRESS, RULED_OUT, NotInstalled, PackagePlan, SentFile
 
 # The maximum number of characters from the end of the installer's output that an error message includes.
 TAIL_CHARS = 2_000
@@ -36,7 +36,11 @@ class Unreachable(NotInstalled):
 
 
 def installed(
-    plan: Plan, present: Mapping[str, Distribution], folders: Sequence[Path], read: ReadPart, ask: Ask | None = None
+    plan: PackagePlan,
+    present: Mapping[str, Distribution],
+    folders: Sequence[Path],
+    read: ReadPart,
+    ask: Ask | None = None,
 ) -> Path:
     """Return a directory with what the `present` packages lack, after installing it if necessary.
 
@@ -52,7 +56,7 @@ def installed(
     raise NotInstalled(f"{_names(plan)} cannot be installed on {os.uname().nodename}: {reason}")
 
 
-def existing(plan: Plan, present: Mapping[str, Distribution], folders: Sequence[Path]) -> Path | None:
+def existing(plan: PackagePlan, present: Mapping[str, Distribution], folders: Sequence[Path]) -> Path | None:
     """Like `installed`, but write nothing, and return None if the packages have not been installed."""
     for folder in (parent / _key(plan, present) for parent in folders):
         with suppress(OSError), environments.use_existing(folder) as used:
@@ -67,7 +71,7 @@ def ruled_out(packages: Path) -> list[str]:
     return (packages / RULED_OUT).read_text(encoding="utf-8").split()
 
 
-def _key(plan: Plan, present: Mapping[str, Distribution]) -> str:
+def _key(plan: PackagePlan, present: Mapping[str, Distribution]) -> str:
     versions = sorted(plan.versions.items()), sorted(present.items())
     files = [(each.name, each.digest, each.rest) for each in plan.files]
     wanted = [*plan.lines], [*plan.constraints], files, plan.is_exact, [*plan.origins], [*plan.repeated]
@@ -79,7 +83,7 @@ def _key(plan: Plan, present: Mapping[str, Distribution]) -> str:
     return f"environment-{digest.hexdigest()[:32]}" + (plan.run and f"-{plan.run}")
 
 
-def _environment(folder: Path, plan: Plan, install: Callable[[Plan], Path]) -> Path:
+def _environment(folder: Path, plan: PackagePlan, install: Callable[[PackagePlan], Path]) -> Path:
     link = folder / _LINK
     with environments.use(folder) as used:
         if not link.exists():
@@ -92,7 +96,9 @@ def _environment(folder: Path, plan: Plan, install: Callable[[Plan], Path]) -> P
     return link.resolve()
 
 
-def _install_in_turn(folder: Path, plan: Plan, install: Callable[[], Path], lock: TextIO, earlier_ns: int) -> None:
+def _install_in_turn(
+    folder: Path, plan: PackagePlan, install: Callable[[], Path], lock: TextIO, earlier_ns: int
+) -> None:
     """The lock file has the latest failure. Nodes that have waited for it share it, and do not each wait as long."""
     lock.seek(0)
     if (failure := lock.read()) and os.fstat(lock.fileno()).st_mtime_ns != earlier_ns:
@@ -109,7 +115,7 @@ def _install_in_turn(folder: Path, plan: Plan, install: Callable[[], Path], lock
         environments.remove_matching(folder.parent, folder.name.removesuffix(plan.run) + "*")
 
 
-def _from_any_source(parent: Path, install: Callable[[Plan], Path], ask: Ask, plan: Plan) -> Path:
+def _from_any_source(parent: Path, install: Callable[[PackagePlan], Path], ask: Ask, plan: PackagePlan) -> Path:
     """Install one package as the plan says, or else from the script's files. Dependencies follow on import."""
     marker, failures = parent / _UNREACHABLE, list[str]()
 
@@ -138,7 +144,7 @@ def _from_any_source(parent: Path, install: Callable[[Plan], Path], ask: Ask, pl
     raise NotInstalled("\nOtherwise, ".join(failures))
 
 
-def _install(folder: Path, present: Mapping[str, Distribution], read_part: ReadPart, plan: Plan) -> Path:
+def _install(folder: Path, present: Mapping[str, Distribution], read_part: ReadPart, plan: PackagePlan) -> Path:
     from tasksprint.worker.packages import installer, overlay  # Most workers find their packages installed.
 
     machine, names, target, sent = os.uname().nodename, _names(plan), folder / "overlay", folder / SENT
@@ -167,7 +173,7 @@ def _install(folder: Path, present: Mapping[str, Distribution], read_part: ReadP
     return packages
 
 
-def _with_files(plan: Plan, folder: Path, read_part: ReadPart) -> Plan:
+def _with_files(plan: PackagePlan, folder: Path, read_part: ReadPart) -> PackagePlan:
     """Write the files that the script has sent, and return a plan whose lines name them."""
     lines = [Path(line).absolute().as_uri() if os.path.isfile(line) else line for line in plan.lines]
     for each in plan.files:
@@ -179,7 +185,7 @@ def _with_files(plan: Plan, folder: Path, read_part: ReadPart) -> Plan:
     return plan._replace(lines=lines)
 
 
-def _names(plan: Plan) -> str:
+def _names(plan: PackagePlan) -> str:
     names = [re.split(r";| --", line)[0].strip() for line in plan.lines if not line.startswith("-")]
     names += (each.name for each in plan.files)
     more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""

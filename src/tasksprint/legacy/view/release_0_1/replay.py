@@ -19,7 +19,7 @@ from tasksprint.view.placement.task_queues import place_again
 from tasksprint.view.results import result_locations
 from tasksprint.view.state.cluster_state import ClusterState, Corrupt
 from tasksprint.view.state.records import DONE, Client, JobState, Task
-from tasksprint.view.tasks import attempts, reports, tasks
+from tasksprint.view.tasks import attempts, reports, retries, tasks
 
 CLIENT_TIMEOUT_MS = 1_500
 DEATHS_PER_TICK = 8
@@ -228,7 +228,7 @@ def _failed(state: ClusterState, job: JobState, task: Task, client: Client, repo
     attempts.detach(state, job, task, attempt, cancel=False)
     task.tries += 1
     task.error = f"{report.kind}: {report.error}"[:ERROR_BYTES]
-    if tasks.out_of_tries(task):
+    if retries.out_of_tries(task):
         tries = "the only try" if task.tries == 1 else f"the last of {task.tries} tries"
         tasks.fail(state, job, task, f"{task.error} ({tries})")
     else:

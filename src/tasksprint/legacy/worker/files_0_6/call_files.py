@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.legacy import archive_0_6 as archive
 from tasksprint.legacy.archive_0_6 import Entry
-from tasksprint.legacy.worker.files_0_6.plan import Plan, is_above, is_below
+from tasksprint.legacy.worker.files_0_6.plan import OutputsPlan, is_above, is_below
 from tasksprint.legacy.worker.files_0_6.working_directory import UNSEEN
 from tasksprint.legacy.worker.files_0_6.workspace import Workspace
 from tasksprint.limits import KIB
+from tasksprint.pickling import file_memory, notices
 from tasksprint.sdk.files import File
 from tasksprint.worker.file_requests import FILES, WROTE
-from tasksprint.worker.pickling import file_memory, notices
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -33,7 +33,7 @@ NOT_A_FILE = "outputs= returns only files and directories, and a link only as a 
 class CallFiles:
     """The outputs of one worker. Between `begin` and `end`, what changes in its directory is the work of one call."""
 
-    def __init__(self, work: TaskContext, parent: str, plan: Plan, inputs: str | None) -> None:
+    def __init__(self, work: TaskContext, parent: str, plan: OutputsPlan, inputs: str | None) -> None:
         """Enter a new directory in `parent` that shows the directory `inputs`, which is "" if there are none.
 
         If `inputs` is None, the worker is in the script's directory, and stays there.
@@ -48,7 +48,7 @@ class CallFiles:
     def is_stale(self) -> bool:
         return self._space is not None and self._space.has_stale_links()
 
-    def update(self, plan: Plan) -> None:
+    def update(self, plan: OutputsPlan) -> None:
         self._plan = plan
         if self._space is not None:
             with self._work.using_disk("create the directories of the outputs"):

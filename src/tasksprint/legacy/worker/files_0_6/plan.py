@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 
-class Plan(NamedTuple):
+class OutputsPlan(NamedTuple):
     outputs: Sequence[str]
     inputs: Sequence[str]  # The paths of `files=` that lie in the script's working directory.
     directories: Sequence[str]  # Those that the script's machine has at, above and below the outputs.
@@ -16,7 +16,7 @@ class WithOutputs(NamedTuple):
     """Takes the place of a `Context` if the Executor has `outputs=`."""
 
     context: Any
-    plan: Plan
+    plan: OutputsPlan
 
 
 def is_below(path: str, roots: Iterable[str]) -> bool:

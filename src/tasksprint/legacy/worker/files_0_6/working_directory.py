@@ -6,7 +6,7 @@ import os
 import time
 from contextlib import suppress
 
-from tasksprint.worker.pickling import notices
+from tasksprint.pickling import notices
 
 # The coarsest resolution of file times. A directory that has changed more recently may change again with the same time.
 RESOLUTION_NS = 2_000_000_000

@@ -14,7 +14,7 @@ import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from tasksprint.legacy.worker.files_0_6.plan import Plan, is_above, is_below
+from tasksprint.legacy.worker.files_0_6.plan import OutputsPlan, is_above, is_below
 from tasksprint.legacy.worker.files_0_6.working_directory import RESOLUTION_NS
 from tasksprint.trees.watcher import Watcher
 
@@ -23,7 +23,7 @@ DIRECTORY: Stamp = ()
 
 
 class Workspace:
-    def __init__(self, parent: str, base: str, plan: Plan, *, is_scripts: bool = False) -> None:
+    def __init__(self, parent: str, base: str, plan: OutputsPlan, *, is_scripts: bool = False) -> None:
         """Create the directory in `parent`. `base` is "" if there are no inputs.
 
         If the base is the script's own directory, it is linked symbolically, and of the files that it has below the

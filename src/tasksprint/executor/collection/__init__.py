@@ -1,0 +1,1 @@
+"""`Executor.read`: a collection, whose steps run as MapReduce jobs, and the tasks of its aggregates and joins."""

@@ -1,0 +1,24 @@
+"""What a worker knows about the call that it is running, for that call's nested calls and its calls of actors."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+
+class CurrentCall:
+    def __init__(self) -> None:
+        self.task: Any = None  # The SDK's `TaskContext`, which has the current seed.
+        self.process = 0  # The id of the node's process. A child that the call has forked has another.
+        self.seed = 0  # The seed with which the call began. It is the same in every run, and so identifies the call.
+        self.spreads = 0  # The number of nested calls that the cluster can run at once.
+        self.nested: Any = None  # The call's `nested_calls.NestedCalls`, or None until it submits one.
+        self.nested_count = 0  # The number of nested calls that it has submitted.
+        self.sender_run: Any = None  # The call's `sending.Run`, or None until it calls an actor.
+
+    def begin(self, task: Any, spreads: int = 0) -> None:
+        self.task, self.spreads, self.process, self.seed = task, spreads, os.getpid(), task.seed
+        self.nested, self.nested_count, self.sender_run = None, 0, None
+
+
+current = CurrentCall()
