@@ -31,7 +31,7 @@ from tasksprint.client.agent import Agent
 from tasksprint.client.agent import Config as ClientConfig
 from tasksprint.client.data_dir import make_private
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, PORT, SECRET
 from tasksprint.sim.runtime.hosts import Host
@@ -154,7 +154,7 @@ class OneCluster:
         before = [loop.spent_s for loop in loops]  # type: ignore[attr-defined]
         spec = JobSpec("cost", [scheduler], ["node"], b'{"count":%d}' % tasks, 1)
         name = f"command-{number}"
-        submitter = SimulatedSubmitter(self, name, Plan(spec, f"{number:032x}", None), self.folder / name)
+        submitter = SimulatedSubmitter(self, name, JobPlan(spec, f"{number:032x}", None), self.folder / name)
         submitter.start()
         while submitter.outcome is None:
             self.world.run(self.world.now_us + 20 * MS_US)

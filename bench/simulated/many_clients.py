@@ -22,7 +22,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.basics.members import founders
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
+from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.hosts import Host
@@ -230,7 +230,7 @@ class ManyClients:
     def submit(self) -> SimulatedSubmitter:
         """Start the job's submitter, and return it."""
         spec = JobSpec("many", ["all"], ["none"], b'{"count":%d}' % self.size.tasks, 1)
-        submitter = SimulatedSubmitter(self, "command", Plan(spec, "0" * 32, None), self._folder / "command")
+        submitter = SimulatedSubmitter(self, "command", JobPlan(spec, "0" * 32, None), self._folder / "command")
         self._hosts.append(submitter)
         submitter.start()
         return submitter
