@@ -113,10 +113,10 @@ def test_a_toml_file(tmp_path):
         command.from_toml(tmp_path / "missing.toml")
 
 
-def test_plotting_without_matplotlib_names_the_extra_to_install(monkeypatch):
+def test_plotting_without_matplotlib_gives_the_command_to_install_it(monkeypatch):
     def missing(name):
         raise ImportError(name)
 
     monkeypatch.setattr(plot.importlib, "import_module", missing)
-    with pytest.raises(plot.PlottingUnavailable, match=r"tasksprint\[plots\]"):
+    with pytest.raises(plot.PlottingUnavailable, match=r"pip install .*matplotlib"):
         plot.draw({"problem": {"lo": [0]}}, "x.png")

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from tasksprint.api.connect import ClusterAddress
+from tasksprint.basics.install_command import install_command
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
@@ -94,7 +95,7 @@ class ClusterOnDask:
         try:
             from distributed import Client
         except ImportError:
-            raise ClusterError("Cluster.dask needs the Dask client: pip install distributed") from None
+            raise ClusterError(f"Cluster.dask needs the Dask client: run `{install_command('distributed')}`") from None
 
         class Owner(Client):  # type: ignore[misc]
             async def _reconnect(self) -> None:

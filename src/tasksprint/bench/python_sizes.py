@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.bench.errors import BenchmarkError
 from tasksprint.bench.python import NAMES, is_installed, measure_library
 from tasksprint.bench.python_script import DIRECTIONS, SIZES
@@ -24,7 +25,7 @@ async def measure(rounds: int, ray: str, *, plots: bool) -> dict[str, Any]:
         plots: Whether a plot will be drawn. A missing matplotlib is then reported before anything is measured.
     """
     if plots and importlib.util.find_spec("matplotlib") is None:
-        raise BenchmarkError("--plot needs matplotlib: install the extra tasksprint[plots]")
+        raise BenchmarkError(f"--plot needs matplotlib: run `{install_command('plots')}`")
     pythons = {kind: sys.executable for kind in ("ours", *GOALS) if is_installed(kind)} | ({"ray": ray} if ray else {})
     times = {kind: await measure_library(python, kind, "sizes", str(rounds)) for kind, python in pythons.items()}
     return {"sizes": SIZES, "ms_per_call": times, "goals": goals(times)}

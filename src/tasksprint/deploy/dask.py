@@ -14,6 +14,7 @@ import contextlib
 import re
 from typing import Any
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.deploy.deployment import Deployment, Report
 from tasksprint.deploy.errors import DeployError, HostFailed
 from tasksprint.deploy.host_data import delete_here, report_deletion
@@ -150,7 +151,8 @@ async def _connect(address: str) -> Any:
     try:
         from distributed import Client
     except ImportError:
-        raise DeployError("`up dask` needs the Dask client on this machine: pip install distributed") from None
+        command = install_command("distributed")
+        raise DeployError(f"`up dask` needs the Dask client on this machine: run `{command}`") from None
     try:
         return await Client(address, asynchronous=True, timeout=CONNECT_TIMEOUT_S)
     except (OSError, TimeoutError, ValueError) as error:

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import tasksprint
+from tasksprint.basics.install_command import install_command
 from tasksprint.basics.names import plain
 from tasksprint.deploy.errors import DeployError
 from tasksprint.programs.detached import output_of
@@ -182,7 +183,7 @@ def _own_uv() -> Path:
     except ImportError:
         if found := shutil.which("uv"):
             return Path(found)
-        raise DeployError("installing on other machines needs uv, from the extra `ssh`: run `pip install uv`") from None
+        raise DeployError(f"installing on other machines needs uv: run `{install_command('ssh')}`") from None
     return Path(find_uv_bin())
 
 

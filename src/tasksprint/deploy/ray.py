@@ -11,6 +11,7 @@ import contextlib
 import re
 from typing import Any
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.deploy.deployment import Deployment, Report
 from tasksprint.deploy.errors import DeployError, HostFailed
 from tasksprint.deploy.host_data import delete_here, report_deletion
@@ -110,7 +111,8 @@ def _connect(address: str) -> Any:
     try:
         import ray
     except ImportError:
-        raise DeployError("`up ray` needs Ray on this machine: pip install the version that the cluster runs") from None
+        command = install_command("ray==VERSION")
+        raise DeployError(f"`up ray` needs Ray on this machine: run `{command}` with the cluster's version") from None
     try:
         ray.init(address, namespace=NAMESPACE, log_to_driver=False, logging_level="ERROR")
     except (ConnectionError, ValueError, RuntimeError) as error:

@@ -255,5 +255,5 @@ def test_an_old_version_is_refused_with_the_remedy(monkeypatch, version, is_supp
     if is_supported:
         assert tasksprint.joblib.TasksprintBackend.default_n_jobs == -1
     else:
-        with pytest.raises(ImportError, match=r"version 1\.4\.2 is installed.*pip install --upgrade 'joblib>=1\.5'"):
+        with pytest.raises(ImportError, match=r"version 1\.4\.2 is installed.*pip install .*'joblib>=1\.5'"):
             tasksprint.joblib.register()

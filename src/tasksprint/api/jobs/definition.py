@@ -21,6 +21,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
 from tasksprint.apps import APPS, App
+from tasksprint.basics.install_command import EXTRAS, install_command
 from tasksprint.basics.job_variables import with_variables
 from tasksprint.data.inputs.listing import InputError
 from tasksprint.storage import StorageError
@@ -156,7 +157,9 @@ def app_module(app: App) -> ModuleType:
     try:
         return app.command()
     except ModuleNotFoundError as error:
-        raise MissingDependency(f"{app.name} needs {error.name}: install the extra, tasksprint[{app.name}]") from None
+        if app.name not in EXTRAS:
+            raise
+        raise MissingDependency(f"{app.name} needs {error.name}: run `{install_command(app.name)}`") from None
 
 
 def app_of(scheduler: Sequence[str]) -> App | None:

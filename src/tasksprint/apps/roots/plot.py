@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from tasksprint.apps.roots.problem import Array, Function, Problem, norms
+from tasksprint.basics.install_command import install_command
 
 MARKS = {"crossing": ("o", "tab:blue"), "tangential": ("^", "tab:orange"), "singular": ("s", "tab:red")}
 OTHER = ("D", "tab:purple")
@@ -35,7 +36,7 @@ def draw(values: Mapping[str, Any], path: str | Path) -> None:
     try:
         canvas, figures = (importlib.import_module(f"matplotlib.{name}") for name in ("backends.backend_agg", "figure"))
     except ImportError:
-        raise PlottingUnavailable("plotting needs matplotlib: install tasksprint[plots]") from None
+        raise PlottingUnavailable(f"plotting needs matplotlib: run `{install_command('plots')}`") from None
     dimensions = len(values["problem"]["lo"])
     size, heights = ((10, 7.5), [4, 1, 1.6]) if dimensions == 1 else ((8, 9.5), [4.6, 1])
     figure = figures.Figure(figsize=size, layout="constrained")

@@ -18,6 +18,7 @@ from tasksprint.api.jobs.definition import JobDefinition, app_module, from_app
 from tasksprint.api.jobs.logs import SchedulerLogTail
 from tasksprint.api.jobs.results import result_of
 from tasksprint.basics.atomic_files import rewriting
+from tasksprint.basics.install_command import install_command
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options, dashboard_option, run_job, trace_option
 from tasksprint.cli.progress_display import ProgressDisplay
@@ -162,7 +163,7 @@ def check_parent_directory(path: Path | None) -> None:
 
 def check_plots(path: Path) -> None:
     if importlib.util.find_spec("matplotlib") is None:
-        raise Failure("--plot needs matplotlib: install the extra tasksprint[plots]", 2)
+        raise Failure(f"--plot needs matplotlib: run `{install_command('plots')}`", 2)
     if path.suffix not in (".png", ".svg", ".pdf"):
         raise Failure(f"{path}: a plot must be a .png, .svg or .pdf file", 2)
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.cli.commands import Group
 from tasksprint.cli.shared_options import Decorator, PathArgument
 from tasksprint.limits import MIB
@@ -81,7 +82,7 @@ def genome(size: int, probability: float, seconds: float, rounds: int, as_json: 
     try:
         from tasksprint.bench.genome import measure, table
     except ModuleNotFoundError as error:
-        raise click.ClickException(f"this benchmark needs {error.name}: install the extra tasksprint[roots]") from None
+        raise click.ClickException(f"this benchmark needs {error.name}: run `{install_command('roots')}`") from None
 
     _print_results(measure(size, probability, seconds, rounds), table, as_json)
 

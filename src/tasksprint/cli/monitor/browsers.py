@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.basics.names import BROWSER, ONLY, host_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
@@ -40,7 +41,7 @@ def browsers(join: str | None, coordinators: str | None, cluster: str, secret_fi
         from tasksprint.cli.monitor.web_server import WebServer
         from tasksprint.dashboard.browsers.site import Pages, site
     except ModuleNotFoundError as error:
-        raise Failure(f"the browsers command needs {error.name}: pip install 'tasksprint[dashboard]'", 2) from None
+        raise Failure(f"the browsers command needs {error.name}: run `{install_command('dashboard')}`", 2) from None
     import uvloop
 
     from tasksprint.client.agent import Config

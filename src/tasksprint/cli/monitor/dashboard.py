@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from tasksprint.basics.home import home
+from tasksprint.basics.install_command import install_command
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import PathArgument, load_secret
@@ -36,7 +37,7 @@ def dashboard(cluster: ClusterOptions, listen: str | None, metrics_token_file: P
         from tasksprint.cli.monitor.web_server import WebServer
         from tasksprint.dashboard.site import site
     except ModuleNotFoundError as error:
-        raise Failure(f"the dashboard needs {error.name}: pip install 'tasksprint[dashboard]'", 2) from None
+        raise Failure(f"the dashboard needs {error.name}: run `{install_command('dashboard')}`", 2) from None
     from tasksprint.dashboard.watch import ClusterWatcher
 
     metrics_token = _metrics_token(metrics_token_file) if metrics_token_file else b""

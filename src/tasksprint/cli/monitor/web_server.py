@@ -1,4 +1,4 @@
-"""The HTTP server of the commands that serve a web page. This module needs `tasksprint[dashboard]`."""
+"""The HTTP server of the commands that serve a web page. This module needs the extra `dashboard`."""
 
 from __future__ import annotations
 

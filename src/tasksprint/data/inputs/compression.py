@@ -15,6 +15,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.sdk import TaskFailed
 
 CHUNK_BYTES = 1 << 18
@@ -80,7 +81,8 @@ class _ZstdFrame:
         try:
             import zstandard
         except ModuleNotFoundError:
-            raise TaskFailed("zstd files need the package zstandard on every client: pip install zstandard") from None
+            command = install_command("zstandard")
+            raise TaskFailed(f"zstd files need the package zstandard on every client: run `{command}`") from None
         self._error = zstandard.ZstdError
         self._frame = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES).decompressobj()
         self._input = memoryview(b"")

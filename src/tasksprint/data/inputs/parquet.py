@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import IO, Any
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.data.inputs.blocks import Block
 from tasksprint.data.inputs.content import Content
 from tasksprint.data.inputs.plan import Range
@@ -26,7 +27,8 @@ def arrow() -> Any:
         import pyarrow
         import pyarrow.parquet
     except ModuleNotFoundError:
-        raise TaskFailed("Parquet and tables need the package pyarrow on every machine: pip install pyarrow") from None
+        command = install_command("tables")
+        raise TaskFailed(f"Parquet and tables need the package pyarrow on every machine: run `{command}`") from None
     return pyarrow
 
 

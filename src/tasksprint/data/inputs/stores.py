@@ -15,6 +15,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
+from tasksprint.basics.install_command import install_command
 from tasksprint.sdk import TaskFailed
 
 # The prefixes of the environment variables from which the libraries of the stores take credentials and endpoints.
@@ -70,7 +71,7 @@ def connected(url: str, *, anonymous: bool = False) -> tuple[Any, str]:
     try:
         import fsspec
     except ModuleNotFoundError:
-        raise TaskFailed(f"{url} needs the package fsspec on every machine: pip install 'tasksprint[urls]'") from None
+        raise TaskFailed(f"{url} needs the package fsspec on every machine: run `{install_command('urls')}`") from None
     if is_s3(url):
         system = _s3(_variables(), json.dumps(fsspec.config.conf, default=repr), anonymous)
         path = url.partition("://")[2].rstrip("/")

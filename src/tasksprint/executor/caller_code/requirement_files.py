@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from tasksprint.basics.install_command import find_uv, install_command
 from tasksprint.data.inputs.decoding import text_of
-from tasksprint.worker.packages.installer import find_uv
 
 SUFFIXES = (".txt", ".in", ".lock", ".toml", ".py")
 # See https://pip.pypa.io/en/stable/reference/requirements-file-format/.
@@ -129,7 +129,8 @@ def _of_script(path: Path, text: str) -> list[str]:
 def _exported(path: Path) -> str:
     """Return a `uv.lock` in the standard format. Its own format is private to uv."""
     if (uv := find_uv()) is None:
-        raise ValueError(f"requirements: {path} needs uv on this machine: install it, or use a pylock.toml")
+        remedy = f"run `{install_command('ssh')}`, or use a pylock.toml"
+        raise ValueError(f"requirements: {path} needs uv on this machine: {remedy}")
     command = [uv, "export", "--frozen", "--format", "pylock.toml", "--project", str(path.absolute().parent)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
     if done.returncode:

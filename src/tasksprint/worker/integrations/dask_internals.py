@@ -8,6 +8,8 @@ from typing import Any
 
 import dask
 
+from tasksprint.basics.install_command import install_command
+
 __all__ = [
     "Alias", "AnnotationsTombstone", "DataNode", "Dict", "Expr", "GraphNode", "HLGExpr", "Task", "TaskRef", "concat",
     "convert_legacy_graph",
@@ -24,7 +26,7 @@ def _explained() -> Iterator[None]:
             raise
         raise ImportError(
             f"TaskSprint does not support Dask {vars(dask)['__version__']} ({error}): upgrade TaskSprint, or run "
-            f"`pip install 'dask=={TESTED}.*'`",
+            f"`{install_command(f'dask=={TESTED}.*')}`",
             name="dask",
         ) from None
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -15,6 +14,7 @@ from pathlib import Path
 from time import monotonic
 from typing import NamedTuple
 
+from tasksprint.basics.install_command import find_uv
 from tasksprint.sdk.inheritance import INSTALLER
 from tasksprint.worker.packages import pip_settings
 
@@ -58,11 +58,6 @@ class Installer(NamedTuple):
                         last, wait_s = said().rpartition("\n")[2].strip(), PROGRESS_S
                         progress(f"{monotonic() - began_s:.0f} s: {last or self.name + ' is resolving'}")
             return (said() or f"it has exited with {process.returncode}") if process.returncode else ""
-
-
-def find_uv() -> str | None:
-    search = [os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath), os.path.expanduser("~/.local/bin")]
-    return shutil.which("uv", path=os.pathsep.join(search))
 
 
 def choose(lines: Sequence[str] = ()) -> Installer | None:
