@@ -60,6 +60,16 @@ def with_header():
     append("new.csv", "1\n" if os.path.exists("new.csv") else "name\n1\n")
 
 
+def with_header_at_position_zero():
+    with Path("new.csv").open("a") as file:
+        file.write("1\n" if file.tell() else "name\n1\n")
+
+
+def with_header_at_size_zero():
+    with open("new.csv", "a") as file:
+        file.write("1\n" if os.fstat(file.fileno()).st_size else "name\n1\n")
+
+
 @pytest.mark.parametrize(
     ("first", "second", "expected"),
     [
@@ -70,6 +80,8 @@ def with_header():
         (lambda: write(".", {"new": "1"}), lambda: write(".", {"new": "2"}), "has changed 'new'"),
         (lambda: write("d", {"new": "1"}), lambda: shutil.rmtree("d"), "has deleted 'd', but has not seen 'new'"),
         (with_header, with_header, "Create the file with its header before"),
+        (with_header_at_position_zero, with_header_at_position_zero, "has written a header"),
+        (with_header_at_size_zero, with_header_at_size_zero, "has written a header"),
     ],
 )
 @in_child

@@ -30,6 +30,8 @@ NOTES_MAX = 100_000  # Beyond this, a call's reads are not noted.
 MACHINERY = ("importlib", "linecache", "tokenize", "pkgutil", "pkg_resources", "zipimport", "_frozen_importlib")
 CHANGING = ("os.mkdir", "os.rmdir", "os.chmod", "os.utime", "os.truncate")  # Their first argument is the path.
 GO_BETWEENS = ("tasksprint.trees", "pathlib")  # The search for who uses a path looks past these modules.
+# These tell whether an open file is empty, and raise no event. A function that has them counts as having asked.
+SIZE_QUERIES = frozenset({"tell", "fstat"})
 REASONS = {  # Each may have a gap for the guard's advice.
     0: "it is a copy of a file that is not sent: {}",
     entries.HOME: "the working directory is the home directory or lies above it, so it is not sent: {}",
@@ -185,6 +187,7 @@ class Guard:
         if access != os.O_RDONLY:
             use = APPENDED if flags & os.O_APPEND else REWRITTEN if flags & (os.O_TRUNC | os.O_EXCL) else UPDATED
             use |= READ * (access == os.O_RDWR and use == UPDATED)
+            use |= LOOKED * (use == APPENDED and not SIZE_QUERIES.isdisjoint(_user_frame().f_code.co_names))
         if use & WRITTEN:
             self._on_change(name)
         elif self._is_blocked(path, self.unreadable) and os.path.isabs(name):
@@ -258,10 +261,7 @@ class Guard:
             self.note_command(os.fsdecode(words[2]), os.fsdecode(folder or ""))
 
     def _refuse(self, reason: str) -> None:
-        frame: types.FrameType | None = sys._getframe()
-        while frame is not None and (name := frame.f_globals.get("__name__", "")).startswith(GO_BETWEENS):
-            frame = frame.f_back
-        if not name.startswith(MACHINERY):
+        if not _user_frame().f_globals.get("__name__", "").startswith(MACHINERY):
             self.refuse_later(reason)
             raise Unavailable(reason)
 
@@ -294,6 +294,14 @@ def _noting(ask: Callable[..., Any]) -> Callable[..., Any]:
                 _guards[-1].on_absent(arguments[0])
 
     return asked
+
+
+def _user_frame() -> types.FrameType:
+    """Return the frame of the function that is using a path."""
+    frame = sys._getframe()
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(GO_BETWEENS):
+        frame = frame.f_back
+    return frame
 
 
 def _absolute(name: Any) -> str:
