@@ -41,3 +41,8 @@ def test_the_table_of_contents_lists_every_page_under_its_title():
     listed = set(re.findall(r"^\| \[(.+?)\]\(([\w/-]+\.md)\)", index.read_text(), re.MULTILINE))
     pages = set(index.parent.rglob("*.md")) - {index}
     assert listed == {(page.read_text().splitlines()[0][2:], str(page.relative_to(index.parent))) for page in pages}
+
+
+def test_the_readme_links_to_every_page():
+    linked = set(re.findall(r"\]\((docs/[\w/-]+\.md)", prose(PROJECT / "README.md")))
+    assert linked == {str(page.relative_to(PROJECT)) for page in PROJECT.glob("docs/**/*.md")}

@@ -5,6 +5,8 @@ survive an outage of the network. In case this machine goes away altogether, the
 renews.
 
 A cluster with a name has no lease, and is not stopped. It is the same as one of `up ssh`, but needs no login.
+
+The script waits for slow machines for 20 seconds after the first is up.
 """
 
 from __future__ import annotations

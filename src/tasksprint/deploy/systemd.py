@@ -1,6 +1,9 @@
 """Install a coordinator or a client as a systemd service, so that it restarts after a crash or a reboot.
 
 For root the unit is a system service, and for anyone else a user service.
+
+The unit waits until the data directory and `--scratch` are mounted. It does not record the variables that `--pass-env`
+or `--scratch` names, so the user is advised to add an `EnvironmentFile`.
 """
 
 from __future__ import annotations

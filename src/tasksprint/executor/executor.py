@@ -201,6 +201,9 @@ class Executor(ProcessPoolExecutor):
 
         Short calls are sent many at a time. Each still has its own random seed, outcome and retries.
 
+        A call's `StopIteration` becomes a `RuntimeError`. Ctrl-C kills the running calls, unless the Executor has a
+        name.
+
         Parameters:
             fn: The function to call.
             *iterables: One iterable for each argument of `fn`. The shortest one determines the number of calls.
@@ -544,6 +547,15 @@ class Executor(ProcessPoolExecutor):
         saved state, and the calls since then are replayed. Their effects outside the object may therefore repeat.
         An actor that cannot be saved at all fails instead, unless it has `saves="periodic"`.
 
+        A call that waits for an actor's answer must not depend on a call that has no slot yet. Its calls of the actor
+        stay in effect if it fails later. The script keeps the latest 256 MiB of answers for senders that run again. A
+        handle works only with the Executor that made it, or in a later script that has called `get_actor`.
+
+        A call that has lost its process four or five times, or more with `retries`, raises `CallFailed`. On a local
+        cluster, actors that find no slot share the cores, unless you have set `cores`. A quick method that blocks for
+        once can delay the results just before it. A set may have another order after a restore. Without a seed of the
+        actor's, torch has one sequence for all its calls.
+
         Parameters:
             cls: The class, or a function that returns the object.
             *args: The constructor's positional arguments. Futures are replaced by their results.
@@ -585,6 +597,9 @@ class Executor(ProcessPoolExecutor):
 
         A named actor lives until `kill` stops it or the Executor's work ends. If the Executor has a name too, the actor
         outlives the script.
+
+        If a call fails for good while no script is connected, the later ones wait for the next script that gets the
+        actor, which logs the failure. Comments, docstrings and layout do not count as changes of the class.
 
         Parameters:
             name: The actor's name.

@@ -3,6 +3,10 @@
 Each generator gets a *salt*, which workers mix into the seed of every call (`sdk.seeding`). It is a digest of the
 generator's state in the script, so it repeats exactly if the script has seeded that generator. The salts travel in the
 calls' context, so a call that runs again gets the same ones.
+
+The script's generators are read at the Executor's first call, and are not advanced. A module that draws numbers while a
+worker imports it does not change a call's numbers, if the script has imported it too and neither it nor the call seeds
+the generator. torch is left alone once the user's code has seeded it in a worker.
 """
 
 from __future__ import annotations

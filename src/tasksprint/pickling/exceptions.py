@@ -3,6 +3,8 @@
 `pickle` rebuilds an exception by calling its class with `args`, which is wrong for any class whose `__init__` takes
 something else or formats a message. Here an exception is rebuilt as its built-in base class would be, and its
 attributes are then restored.
+
+An attribute that cannot be pickled is replaced by a placeholder that prints the same text.
 """
 
 from __future__ import annotations

@@ -12,4 +12,7 @@ The simulations assume that messages are not altered, that clocks run at nearly 
 synced data only while its coordinator is down. A directory is copied at one moment, and at most one coordinator goes
 back to a table with other voters. A run ends at a rollback that no peer can prove. Only the Paxos-only runs have an old
 copy that leads alone, and they never change its members. The code that only a local cluster uses is not simulated.
+
+A scenario is Paxos alone, a busy cluster with a few small jobs, an uneven cluster whose slots must all stay busy, a
+generated script with an Executor, or a whole cluster of up to five coordinators with users and operators.
 """

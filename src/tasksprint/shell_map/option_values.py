@@ -1,6 +1,11 @@
 """Parse the values of the options of `map`, in GNU parallel's notation.
 
 Each parser raises ValueError with a message that says what to write instead.
+
+- Sizes take `k`, `m` and `g` for powers of 1000, or `K`, `M` and `G` for powers of 1024. Times are seconds, or
+  durations such as `1m30s`.
+- In `-j`, `+N`, `-N` and `N%` are relative to the number of cores, and `0` means 250. `--retries 0` means no limit.
+- `--halt` counts `fail`, `success` or `done`, as a number or a percentage.
 """
 
 from __future__ import annotations

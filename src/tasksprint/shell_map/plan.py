@@ -2,6 +2,8 @@
 
 With `--header :`, a name that is another column's number is refused. With `--pipe`, the header may also be a number of
 lines or a regular expression. `-X`, `-m` and `--xargs` fill a command up to `-s`, and `--bar` reads all input first.
+
+`--workdir` creates its directory, and may contain placeholders. `--workdir ...` stands for a temporary one.
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@ The data is cut into *parts*. Each is an upload of its own, with its digest as i
 belongs to one user, names the client that keeps a part, and treats an evicted or damaged one as a lost result, which
 is then uploaded again. A last upload has the parts as its prerequisites, and its client joins them
 (`client.data.joined_uploads`). Calls depend only on that one.
+
+One client keeps each upload of more than 4 MiB for the same user, in the part of its cache that results leave. If it
+has evicted the data or is gone, the script sends it again. An interrupted upload resumes if it is the script's
+directory or exceeds 16 MiB. After a file has changed, the next run sends it and about 1 MiB of its neighbours.
 """
 
 from __future__ import annotations

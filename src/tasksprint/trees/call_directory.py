@@ -2,6 +2,13 @@
 
 For each call, `show` makes it the call's version, `begin` ends the worker's own preparations, `write_change` packs what
 the call has done, and `undo` takes that back. An actor calls `keep` instead, so its files last as its object does.
+
+A call that resumes from a checkpoint finds its earlier files, nested calls count as their outer call, and a cached call
+applies its change again. An actor that changes files gets the latest version with each step, and runs one step at a
+time. A file below `outputs=` that is not in `files=` has its name and size in the copy, and reading it raises.
+
+A client deletes a call's files once they have arrived, unless the Executor has a name. If they would fill its disk,
+later calls cannot read them.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ A change is first *staged*: its files are written under hidden names near their 
 for lack of space. Then each path is compared with what the call has seen. Only if none conflicts does anything change.
 
 A worker is not trusted. The script writes only where the scope allows it after all links are resolved.
+
+A replaced file keeps its group and ACL. A full disk makes the future raise an `OSError`, and leaves no partial file.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ https://man7.org/linux/man-pages/man7/user_namespaces.7.html.
 A mount needs a directory to cover. If the machine lacks one, an empty one is created in the home directory or the
 temporary one, where it stays. Elsewhere, the nearest directory above is covered, and gets the machine's entries back.
 No mount ever appears below the copy's own path, so cleaning that up cannot reach the machine's files.
+
+With more than 2,000 files or 16 MiB, a client that is not root shows the copy through an overlay. Renaming a directory
+then fails with `EXDEV` in compiled code, whereas Python's functions and `mv` work.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ that was started with `--sandbox none` does not, and so takes guests.
 
 Each task and actor of a guest's job requires the label GUEST, which every other client has implicitly. Placement
 therefore needs no rule of its own. The job's scheduler is not told of the clients that it cannot use.
+
+A guest's job is refused at submission if no live client has a sandbox, or if it has a scheduler and no coordinator has
+one. If only some coordinators have one, one of those leads, and the scheduler waits while none is available.
 """
 
 from __future__ import annotations

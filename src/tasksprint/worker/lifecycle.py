@@ -1,4 +1,8 @@
-"""Make a worker process identify itself and exit like a child process of `multiprocessing`."""
+"""Make a worker process identify itself and exit like a child process of `multiprocessing`.
+
+A machine numbers its workers across all jobs, so `current_process()` gives no index. On a local cluster, `shutdown`
+waits for the exit, so coverage.py in parallel mode measures the calls.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,9 @@ number of processes (`client.core.slots`).
 
 The results are the same either way: each nested call has its own random seed and gets copies of its arguments. So
 whatever the cluster has not run simply runs here.
+
+They run here if their arguments exceed 64 MiB, if other calls of the Executor are waiting for a slot on this machine,
+or if four calls for each of its slots, or 32 in all, are waiting already.
 """
 
 from __future__ import annotations

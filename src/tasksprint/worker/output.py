@@ -8,6 +8,10 @@ goes through the client, which also keeps it for `tasksprint logs`:
 
 The pipes are descriptors 1 and 2, so they also carry the output of C libraries and child processes. The client assigns
 output to the task that is running when it reads it, so a task does not end until the pipes are empty.
+
+A client keeps up to 1 GiB for a script that is behind or away, and then calls that print wait. A replica, a cached call
+and the recomputation of a lost result print nothing in the script. What a worker prints while it exits, after the job
+has ended, stays in the job's log.
 """
 
 from __future__ import annotations

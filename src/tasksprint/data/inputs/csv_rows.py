@@ -6,6 +6,8 @@ the header has one column or only numbers, and could therefore be data.
 A quote inside an unquoted cell is ordinary text. If text follows a closing quote, the cell loses its quotes, as in a
 spreadsheet, and the job warns. A tab-separated file that starts like that is read without quoting. If a quote with a
 backslash before it, as Spark writes it, first appears late in the file, the job asks for `--quoting backslash`.
+
+A short row without a line end is a bad record. Extra cells are accepted if they are empty.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 With no allocations, something must still accept jobs and keep their outputs. So the login host runs the only
 coordinator, the autoscaler, and a client without slots, to which the last allocations hand their results.
+
+A second `up` replaces the machines that have other options. The daemons on the login host keep their environment and
+addresses until `down`. A script restarts its own autoscaler. If both are killed, the machines cancel the pending jobs
+and exit.
 """
 
 from __future__ import annotations

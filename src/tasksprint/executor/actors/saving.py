@@ -7,6 +7,9 @@ wait for that too if it is cheap. If the state fits into the log and no other ca
 
 Otherwise it is saved INTERVAL_S after a change, or less often if saving would take more than a tenth of its time. That
 bounds both the time of a replay and the number of steps that the cluster must remember.
+
+A state of more than 24 KiB is too large for the log. `saves="always"` waits for its copy at any cost, and `"auto"`
+warns once it has spent 2 seconds on saves that take longer than the calls.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ processes (such as an initializer) and the quorum.
 
 Our own classes and functions appear in it under their stored names (`tasksprint.stored_names`), so it does not depend
 on where their code lives. `legacy.cache_key_0_2` computes the key that the same call had in release 0.2.
+
+The random numbers of a cached call depend on its key, and not on the function's code or the job's seed. Without
+`Executor(seed=...)`, they also depend on the script's generators, but the key does not.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 One process has it open at a time. Entries are committed without waiting for the disk, so a killed script loses none,
 and a power failure only the latest. A large result is verified by its checksum when it is read.
+
+Large means more than 64 KiB. Results always come to the script, whatever `fetch=` says. The directory is never sent to
+the cluster.
 """
 
 from __future__ import annotations

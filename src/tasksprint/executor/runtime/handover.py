@@ -2,6 +2,10 @@
 
 The script may end once every call is in the log, and two machines have each upload (`view.results.second_copies`). A
 script that only submits never reads its futures, so it also fails for each call that the cluster did not get.
+
+It also waits for a call that takes the future of a cached or voted call in a copied directory, and for one that passes
+a future to or from an actor. From then on, the cluster enforces `max_workers` as a `limit`, unless a call has a `limit`
+or `replicas` of its own.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ own count nor that of any holder. A task keeps its turn while it waits for that.
 A task that cannot be placed for now, for example because no client has its label, must not block the others. It gets a
 permit only if no other task can use it, so that the status and the autoscaler find the task in the usual queues. Ticks
 take such a permit back when another task can use it.
+
+A task that was killed keeps its permit for slightly longer than the client timeout, because it may still be stopping.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ Since not every save is checked, `load` also compares attributes with their dige
 has shown to be dropped for good, as a cache is.
 
 Stored pickles refer to `load` by name.
+
+Parts that are found by their `id()` prevent a save, and so does a global or class attribute that cannot be restored. A
+loaded object that lacks an attribute or its working directory makes its calls raise `CallFailed`.
 """
 
 from __future__ import annotations

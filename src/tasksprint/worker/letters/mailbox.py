@@ -5,6 +5,8 @@ which the client answers with the letters (`client.data.letter_server`). The scr
 has accepted, and another writes the answers. Each request can be repeated or lost without harm.
 
 A task without a slot can do the same, with `serve`. `executor.actors.post_office` says when the script uses one.
+
+A call waits for a silent script for `grace_s`, and at least a minute. It then tries another client, or fails.
 """
 
 from __future__ import annotations

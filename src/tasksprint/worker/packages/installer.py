@@ -1,4 +1,8 @@
-"""Chooses between uv and pip, and runs the one that was chosen."""
+"""Chooses between uv and pip, and runs the one that was chosen.
+
+With `--extra-index-url`, all indexes are searched, as pip does. With hashes, the machine's own index is tried before
+the file's. An index that cannot be reached is given up after two short attempts, unless the machine sets other limits.
+"""
 
 from __future__ import annotations
 
