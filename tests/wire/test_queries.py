@@ -11,6 +11,8 @@ WIRE_FORMS = {
     "recent:ab": queries.RecentActivity("ab"),
     "members": queries.ListMembers(),
     "jobs": queries.ListJobs(),
+    "losses": queries.ListLosses(),
+    "failures:ab": queries.ListFailedCalls("ab"),
     "tokens": queries.ListTokens(),
     "explain:abc:0": queries.Explain("abc"),
     "demand": queries.MeasureDemand(),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -18,14 +18,16 @@ from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN, default_cluster_name, default_secret_file, read_login
-from tasksprint.submitter.own_clusters import announced
+from tasksprint.submitter.own_clusters import Announcement, announced
 from tasksprint.transport import Identity, LinkError, parse_address
 from tasksprint.transport.secret import SecretError, read_secret
+from tasksprint.wire import queries
 
 if TYPE_CHECKING:
     from tasksprint.local.cluster import LocalCluster
 
 MOVED_POLL_S = 2.0
+CONCLUDE_S = 1.0  # How long a broken local cluster may delay the end of a program that a dashboard watches.
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +146,21 @@ async def connected(cluster: LocalCluster) -> AsyncIterator[ClusterConnection]:
     """Yield a connection to a local cluster that has been started. The user's commands can find it meanwhile."""
     connection = ClusterConnection(cluster.coordinators, cluster.identity, patience_ms=limits.LOCAL_SUBMIT_MS)
     try:
-        with announced(cluster.identity.cluster, cluster.coordinators, cluster.folder / "secret"):
-            yield connection
+        with announced(cluster.identity.cluster, cluster.coordinators, cluster.folder / "secret") as announcement:
+            try:
+                yield connection
+            finally:
+                if announcement.is_watched:
+                    await _conclude(announcement, connection)
     finally:
         await connection.close()
+
+
+async def _conclude(announcement: Announcement, connection: ClusterConnection) -> None:
+    """Leave the jobs and their failed calls to the dashboard that watches a local cluster."""
+    with suppress(ClusterError, TimeoutError):
+        async with asyncio.timeout(CONCLUDE_S):
+            jobs = await connection.query(queries.ListJobs())
+            failing = [job["job"] for job in jobs if job.get("calls", {}).get("failures")]
+            failures = {job_id: await connection.query(queries.ListFailedCalls(job_id)) for job_id in failing}
+        announcement.conclude({"jobs": jobs, "failures": failures})

@@ -100,7 +100,7 @@ def activity_fields(client: Row, activity: recent_activity.Answer | None) -> Row
     fields: Row = _printable({
         "host": (known.load and known.load.name) or host_of(client["address"]),
         "python": known.python,
-        "share": len(running) / client["slots"] if client["slots"] else 0.0,
+        "share": min(1.0, sum(task.cores for task in known.running) / client["slots"]) if client["slots"] else 0.0,
         "load": None if known.load is None else asdict(known.load),
         "running": running,
         "damaged": {job_id: [list(output) for output in outputs] for job_id, outputs in known.damaged.items()},

@@ -515,7 +515,10 @@ class Agent:
         if self._trace.is_on:
             self._trace.add(self.loop.time(), "done", *attempt_id)
         if run_us >= peak_memory.MEASURED_US or done.raised:
-            self.logs.add_details(attempt_id, RunDetails(self._peak_bytes(node), done.raised))
+            details = RunDetails(self._peak_bytes(node), done.raised, done.calls, done.raised_calls)
+            self.logs.add_details(attempt_id, details)
+        elif done.calls != 1:
+            self.logs.add_details(attempt_id, RunDetails(calls=done.calls))
         if done.unfit or done.raised or not done.cache or run.has_printed:
             self.core.result_marked(
                 attempt_id, done.unfit, cacheable=done.cache, raised=done.raised, has_printed=run.has_printed

@@ -13,22 +13,31 @@ from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from tasksprint.executor.failed_calls import FailedCalls, sendable
 from tasksprint.limits import NAME_CHARS
-from tasksprint.wire.messages import CALL_STAGES_MAX, CallCounts
+from tasksprint.wire.messages import BUSY_ACTORS_MAX, CALL_STAGES_MAX, CallCounts
 
 OTHERS = "others"
+BUSY_MS = 900  # How long an actor counts as busy after a call. This is less than the interval of the heartbeats.
 _T = TypeVar("_T")
 
 
 class Tally(Struct):
     """The calls of one function. `submitted` changes under the session's lock, and the others in its thread."""
 
+    failures: FailedCalls  # All tallies of an Executor share this.
     submitted: int = 0
     done: int = 0
     failed: int = 0
     cancelled: int = 0
     found: int = 0  # The further calls that `resume=` has made needless. This changes under the lock too.
+    abandoned: int = 0  # The further items that a `map` has never read. This changes under the counter's lock.
+
+    def fail(self, call: object, name: str, weight: int, error: BaseException, task: int = 0) -> None:
+        self.failed += weight
+        self.failures.add(call, name, error, task)
 
 
 class Expected(Struct, eq=False, weakref=True):
@@ -45,19 +54,25 @@ class Expected(Struct, eq=False, weakref=True):
 
 
 class CallCounter:
-    """The tallies of one Executor. Any thread may call the methods."""
+    """The tallies of one Executor. Any thread may call the methods, except for `report`."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._tallies: dict[str, Tally] = {}
         self._expected: weakref.WeakSet[Expected] = weakref.WeakSet()
+        self.failures = FailedCalls()
+        self._ended_by = ""
+        # The session's thread:
+        self.called_actors: set[int] = set()  # Since the last report.
+        self._busy_until_ms: dict[int, int] = {}
 
     def tally(self, name: str) -> Tally:
         name = name[:NAME_CHARS]
         if (found := self._tallies.get(name)) is not None:
             return found
         with self._lock:
-            return self._tallies.setdefault(name if len(self._tallies) < CALL_STAGES_MAX - 1 else OTHERS, Tally())
+            name = name if len(self._tallies) < CALL_STAGES_MAX - 1 else OTHERS
+            return self._tallies.setdefault(name, Tally(self.failures))
 
     def expect(self, name: str, count: int | None) -> Expected:
         expected = Expected(self.tally(name), count)
@@ -67,24 +82,42 @@ class CallCounter:
 
     def reading(self, name: str, items: Iterable[_T], count: int | None) -> Iterator[_T]:
         """Return an iterator over the input of a `map` that is read gradually, so that its unread items count too."""
-        return _counted_down(items, self.expect(name, count))
+        return self._counted_down(items, self.expect(name, count))
+
+    def _counted_down(self, items: Iterable[_T], expected: Expected) -> Iterator[_T]:
+        try:
+            for item in items:
+                if expected.left is not None:
+                    expected.left -= 1
+                yield item
+        except GeneratorExit:
+            with self._lock:
+                expected.tally.abandoned += max(expected.left or 0, 0)
+            raise
+        finally:
+            expected.left = 0
+
+    def on_script_end(self, error: BaseException | None) -> None:
+        """Note the exception, if any, that ends the script or the Executor's `with` block."""
+        if error is not None and not (isinstance(error, SystemExit) and not error.code):
+            self._ended_by = self._ended_by or sendable(type(error).__name__[:NAME_CHARS])
 
     def counts(self) -> CallCounts:
         with self._lock:
             tallies, expected = dict(self._tallies), list(self._expected)
-        stages = {}
+        stages, cancelled = {}, {}
         for name, tally in tallies.items():
             left = sum(max(each.left or 0, 0) for each in expected if each.tally is tally)
             if total := tally.submitted - tally.cancelled + tally.found + left:
                 stages[name] = (total, tally.done + tally.found, tally.failed)
-        return CallCounts(stages, any(each.left is None for each in expected))
+            if never := tally.cancelled + tally.abandoned:
+                cancelled[name] = never
+        has_more = any(each.left is None for each in expected)
+        return CallCounts(stages, has_more, cancelled, self.failures.count, ended_by=self._ended_by)
 
-
-def _counted_down(items: Iterable[_T], expected: Expected) -> Iterator[_T]:
-    try:
-        for item in items:
-            if expected.left is not None:
-                expected.left -= 1
-            yield item
-    finally:
-        expected.left = 0
+    def report(self, now_ms: int) -> CallCounts:
+        """Return the counts for the leader, which include the busy actors."""
+        busy = {actor: until_ms for actor, until_ms in self._busy_until_ms.items() if until_ms > now_ms}
+        self._busy_until_ms = busy | dict.fromkeys(sorted(self.called_actors), now_ms + BUSY_MS)
+        self.called_actors.clear()
+        return replace(self.counts(), busy_actors=list(self._busy_until_ms)[:BUSY_ACTORS_MAX])

@@ -794,6 +794,7 @@ class Executor(ProcessPoolExecutor):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: Any) -> None:
         """Wait for the calls and shut down. After Ctrl-C, stop the calls instead."""
+        self._session.open_calls.counter.on_script_end(error)
         if error is not None and not (isinstance(error, SystemExit) and not error.code):
             self._session.files.failures.is_seen = True  # The script fails anyway.
         if script_exit.is_interrupt(error):

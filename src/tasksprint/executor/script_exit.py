@@ -54,7 +54,10 @@ def _close_all() -> None:
         _wait_for_calls()  # Other threads and exit handlers may have submitted more.
     finally:
         closing = list(sessions)
+        # In an interactive session, `last_value` is merely the latest exception that was displayed.
+        fatal = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
         for session in closing:
+            session.open_calls.counter.on_script_end(fatal)
             session.close(wait=False, at_once=True, waits_for_threads=not _is_interrupted and session.delays_exit)
         for session in closing:
             session.thread.join(None if session.delays_exit and not _is_interrupted else INTERRUPTED_S)

@@ -225,7 +225,8 @@ class Session:
         """Open the job, handle the ends of its tasks until `_shut_down` has finished, and close it."""
         job, runner, tasks = self.job, self.runner, []
         await job.open(cluster)
-        job.calls.count_calls = self.open_calls.counter.counts
+        counter = self.open_calls.counter
+        job.calls.count_calls, job.calls.failed_calls = counter.report, counter.failures.listed
         try:
             if not job.settings.workers:
                 await job.count_slots()

@@ -45,6 +45,7 @@ class TaskContext:
         # The text of an exception that the task caught and returns as part of its result, or "". The client writes this
         # text to the task log.
         self.raised = ""
+        self.calls, self.raised_calls = 1, 0  # How many of an Executor's calls the task has run, and how many raised.
         self.cacheable = True
         self.restored: Any = None
         self.number = 0  # This node's index among the nodes of its client.
@@ -60,6 +61,7 @@ class TaskContext:
     def begin(self, run: dict[str, Any]) -> None:
         """Reset the state and seed the random generators for the task in a `run` message."""
         self.unfit, self.disk_fault, self.raised, self.cacheable = "", "", "", True
+        self.calls, self.raised_calls = 1, 0
         if "seed" not in run or "folder" not in run:
             raise ValueError(f"the `run` message has no {'folder' if 'seed' in run else 'seed'}")
         self._run, self._path = run, run["folder"]

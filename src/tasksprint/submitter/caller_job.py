@@ -101,8 +101,11 @@ class CallerJob:
         self.results = CallerResults(connection, job_id, self.want, lambda: bool(self._over))
         self._uploads = Uploads(connection.identity)
         self.is_temporary = False  # Whether the cluster is a temporary local one, on which checksums serve as digests.
-        self.count_calls: Callable[[], wire.CallCounts | None] = lambda: None  # The progress that the leader displays.
-        self._counts_due_ms = 0
+        # What the leader displays: the counts at a given time, and a growing list of failures.
+        self.count_calls: Callable[[int], wire.CallCounts | None] = lambda now_ms: None
+        self.failed_calls: Sequence[wire.FailedCall] = ()
+        self._counts_due_ms = self._failures_sent = 0
+        self._is_finishing = False  # From then on, each message has the final counts.
 
     # --- opening and closing ------------------------------------------------------------------------------
 
@@ -151,7 +154,7 @@ class CallerJob:
     async def close(self) -> None:
         """End an unnamed job. For a named job, wait until all actions are in the log, and leave it running."""
         if self._spec.caller == "attached" and not self._over:
-            self._counts_due_ms = 0
+            self._is_finishing = True
             self._add(Finish(b"null"))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
@@ -336,9 +339,16 @@ class CallerJob:
     def _send(self, link: Link, number: int, actions: bytes) -> None:
         self._last_acknowledged, self._unacknowledged_bytes, self._sent_ms = self._last_received, 0, self._now_ms()
         counts = None
-        if self._sent_ms >= self._counts_due_ms:
-            counts, self._counts_due_ms = self.count_calls(), self._sent_ms + COUNTS_MS
+        if self._is_finishing or self._sent_ms >= self._counts_due_ms:
+            counts, self._counts_due_ms = self.count_calls(self._sent_ms), self._sent_ms + COUNTS_MS
+            self._send_failures(link)
         link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._last_received, actions, counts)))
+
+    def _send_failures(self, link: Link) -> None:
+        while (first := self._failures_sent) < len(self.failed_calls):
+            some = list(self.failed_calls[first : first + wire.FAILURES_PER_MESSAGE])
+            self._failures_sent += len(some)
+            link.send(wire.encode(wire.SendCalls(self._job, self._session, 0, 0, b"", None, some, first)))
 
     def _acknowledge_events(self) -> None:
         if self._last_received > self._last_acknowledged and self._leader.open is not None and not self._over:
@@ -398,6 +408,7 @@ class CallerJob:
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
         self._batches.acknowledged(opened.number)
+        self._counts_due_ms = self._failures_sent = 0  # A new leader knows neither.
         self._send_again(link)
         self._opened.set()
         self._flush()

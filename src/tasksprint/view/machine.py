@@ -19,7 +19,7 @@ from tasksprint.view import deferred_work, invariants, status
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.actors import steps
 from tasksprint.view.client_changes import AnyChange
-from tasksprint.view.clients import client_sync, clients, draining, liveness
+from tasksprint.view.clients import client_sync, clients, draining, liveness, losses
 from tasksprint.view.jobs import caller_jobs, decisions, events, job_messages, jobs, retained_outputs
 from tasksprint.view.operations import (
     Adopt,
@@ -374,6 +374,9 @@ class Machine:
 
     def status_cluster(self) -> dict[str, Any]:
         return status.cluster(self.world)
+
+    def losses(self, user: str) -> list[dict[str, Any]]:
+        return losses.rows(self.world, user)
 
     def status_actors(self, user: str) -> list[dict[str, Any]]:
         """Describe the actors of the user's jobs, or of all jobs if `user` is empty."""

@@ -35,6 +35,26 @@ class Restart(msgspec.Struct, array_like=True, frozen=True, gc=False):
     address: str = ""
 
 
+class LostTask(msgspec.Struct, frozen=True, gc=False):
+    """A task whose run has ended with its client."""
+
+    job: int
+    owner: str
+    task: int
+    name: str
+    call: str  # See `call_label`.
+
+
+class Loss(msgspec.Struct, frozen=True):
+    """The end of a client's session, with the tasks that were running."""
+
+    client: str
+    incarnation: int
+    heard_ms: int
+    tasks: list[LostTask]
+    is_certain: bool  # Whether all of them had started.
+
+
 class ActorState(StrEnum):
     """What an actor is doing. The values appear in JSON output."""
 

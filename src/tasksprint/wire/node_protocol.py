@@ -33,6 +33,7 @@ from tasksprint.sdk.plain import nested_too_deeply, unsafe_number
 QUOTED_BYTES = 120  # The maximum number of bytes of an invalid line that an error message quotes.
 # If a line is longer than this, the keys of its result are counted before the line is decoded.
 LARGE_BYTES = 256 * KIB
+CALLS_MAX = 1 << 24  # A larger number of calls in one task would not fit a record of `task_times`.
 # The maximum number of characters that are kept of an error text that a task returns as its result (`Done.raised`).
 RAISED_CHARS = 4_000
 REPORT_CHARS = 4_000  # The maximum length of a report from an Executor's call that a client accepts.
@@ -198,6 +199,8 @@ class _Done(Struct, tag_field="type", tag="done"):
     unfit: str = ""
     cache: bool = True
     raised: str = ""
+    calls: Count = 1
+    raised_calls: Count = 0
 
 
 class Failed(Struct, tag_field="type", tag="failed"):
@@ -230,6 +233,8 @@ class Done(Struct):
     # The error text, if the task returned an error as its result, such as the exception of an Executor's call. The text
     # is only logged.
     raised: str = ""
+    calls: int = 1  # How many of an Executor's calls the task has run,
+    raised_calls: int = 0  # and how many of these have raised. Both are only displayed.
 
 
 class _AnyKey(enum.Enum):
@@ -301,9 +306,10 @@ def decode(line: bytes) -> Message:
     if len(message.result) > KEYS_MAX:
         raise NodeError(f"the result of task {message.task} has {len(message.result)} keys, more than {KEYS_MAX}")
     pieces = {key: _piece(message.task, key, raw) for key, raw in message.result.items()}
-    return Done(
-        message.task, pieces, message.read, message.unfit[:UNFIT_CHARS], message.cache, message.raised[:RAISED_CHARS]
-    )
+    raised, calls = message.raised[:RAISED_CHARS], min(message.calls, CALLS_MAX) or 1
+    raised_calls = min(message.raised_calls or 1, calls) if raised else 0
+    unfit = message.unfit[:UNFIT_CHARS]
+    return Done(message.task, pieces, message.read, unfit, message.cache, raised, calls, raised_calls)
 
 
 def _count_keys(line: bytes) -> None:

@@ -79,6 +79,12 @@ class MeasureDemand(Query, frozen=True):
     kind = "demand"
 
 
+class ListLosses(Query, frozen=True):
+    """Asks for the clients that have recently died or left, with the tasks that they were running."""
+
+    kind = "losses"
+
+
 class JobQuery(Query, frozen=True):
     """The base class of the queries about one job, which the leader answers only for the job's owner."""
 
@@ -153,6 +159,12 @@ class FailedStep(JobQuery, frozen=True):
     task: int
 
 
+class ListFailedCalls(JobQuery, frozen=True):
+    """Asks for the failed calls that a job's script has reported to the leader (`messages.FailedCall`)."""
+
+    kind = "failures"
+
+
 def encode(query: Query) -> str:
     """Return the wire form of a query."""
     return ":".join([query.kind, *map(str, astuple(query))])
@@ -175,6 +187,10 @@ def decode(text: str) -> Query | None:
             return MeasureDemand()
         case [ListJobs.kind]:
             return ListJobs()
+        case [ListLosses.kind]:
+            return ListLosses()
+        case [ListFailedCalls.kind, job_id] if job_id:
+            return ListFailedCalls(job_id)
         case [ListEndedJobs.kind, before] if _is_number(before):
             return ListEndedJobs(int(before))
         case [DrainProgress.kind, *client]:

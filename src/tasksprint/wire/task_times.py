@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-NAME, EPOCH, NOW, DONE, FAILED, STOPPED, FETCHED = range(7)  # The kinds of record.
+NAME, EPOCH, NOW, DONE, FAILED, STOPPED, FETCHED, SHAPE = range(8)  # The kinds of record.
 RECORD = struct.Struct("<dIHHHHfff")
 # The fields of a record are: time, task, attempt, node, kind, name index, milliseconds spent waiting for inputs,
 # milliseconds spent in the client's queue, and seconds since the task was sent to its node.
@@ -35,6 +35,18 @@ class Span(Struct):
     waited_s: float = 0.0  # The time from the task's arrival at the client until its inputs were available.
     queued_s: float = 0.0  # The time from when the task's inputs were available until the node started the task.
     size: int = 0
+    cores: int = 1  # The slots that the task has occupied.
+    calls: int = 1  # How many of an Executor's calls it has run.
+    raised: int = 0  # How many of these have raised an exception.
+
+    @property
+    def failed(self) -> int:
+        return self.calls if self.kind == FAILED else self.raised
+
+
+def shape_record(cores: int, calls: int, raised: int) -> bytes:
+    """Return the record that precedes that of a task, unless the task is one call in one slot."""
+    return pack(0.0, calls, min(cores, SHORT), 0, SHAPE, 0, raised, 0, 0)
 
 
 def name_record(text: str) -> bytes:
@@ -69,6 +81,7 @@ class Reader:
         self.names: list[str] = []
         self.free_s: dict[int, float] = {}  # The time at which each node's last task ended.
         self._epoch_s = 0.0
+        self._shape: tuple[int, int, int] | None = None  # That of the next task.
 
     def read(self, data: bytes) -> Iterator[Span]:
         """Yield the spans in `data`, ignoring an incomplete last record."""
@@ -81,7 +94,9 @@ class Reader:
                 self.names.append(data[offset : offset + task].decode("utf-8", "replace"))
                 offset += -(-task // RECORD.size) * RECORD.size
             elif kind == EPOCH:
-                self._epoch_s, self.names, self.free_s = at_s, [], {}
+                self._epoch_s, self.names, self.free_s, self._shape = at_s, [], {}, None
+            elif kind == SHAPE:
+                self._shape = attempt, task, int(waited)
             elif kind in (DONE, FAILED, STOPPED, FETCHED):
                 text = self.names[name] if name < len(self.names) else ""
                 yield self._span(kind, task, attempt, node, text, self._epoch_s + at_s, took_s, waited, queued)
@@ -98,4 +113,5 @@ class Reader:
         began_s = min(ended_s, max(sent_s, self.free_s.get(node, 0.0)))
         self.free_s[node] = ended_s
         queued_s = queued / 1_000 + began_s - sent_s
-        return Span(kind, task, attempt, node, name, began_s, ended_s, waited / 1_000, queued_s)
+        shape, self._shape = self._shape or (), None
+        return Span(kind, task, attempt, node, name, began_s, ended_s, waited / 1_000, queued_s, 0, *shape)

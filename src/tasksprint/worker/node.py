@@ -262,6 +262,7 @@ class Calls(Node):
             _check_python(python)
             if (directory := self._worker.directory) is not None and self._worker.request is not None:
                 directory.show(self._worker.request)
+            self._tasksprint.calls = len(step.get("calls", ())) or 1
             is_take = step["op"] == steps.TAKE
             result = self._stream.run(step, durable) if is_take else self._actor.run(step, chain, durable)
             if self._worker.outputs is not None:
@@ -375,6 +376,7 @@ class Calls(Node):
             raised = (dumps_error(error, outlives_caller=durable), what, trace + self._worker.advice_for(error))
         # The task log shows the call's exception. For a task that runs many calls, it shows the first exception.
         self._tasksprint.raised = self._tasksprint.raised or "\n".join(raised[1:])
+        self._tasksprint.raised_calls += 1
         return pickle.dumps(raised)
 
     def _run_range(
@@ -389,6 +391,7 @@ class Calls(Node):
         with closing(range_journal.Journal(path, as_range[1])) as journal:
             run_item = partial(self._run_item, call, copies, spreads)
             outcomes = ranges.run(items, run_item, journal, lambda: call.uses_checkpoints)
+            self._tasksprint.calls = len(outcomes)
             kind = outcomes[-1][0] if type(outcomes[-1]) is tuple else blobs.VALUE
             saved = range_journal.take_checkpoint(path) if call.uses_checkpoints else []
             outcomes += saved if kind[0] != blobs.VALUE else []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
@@ -223,3 +224,19 @@ def test_malformed_calls_do_not_enter_the_log() -> None:
         assert answer.error
         assert "report it" not in answer.error
     assert cluster.job(leader).next_task == 1
+
+
+def test_the_failed_calls_of_a_script_are_kept_once_and_hidden_from_viewers_and_other_users() -> None:
+    cluster = CoreHarness(lambda id, event: [])
+    leader = cluster.leader()
+    job = opened(cluster, leader, replace(OWNED, owner="anna")).job
+    failures = [wire.FailedCall(f"call {number}", "work", "KeyError: 'secret'", 1) for number in range(3)]
+    for first, last in ((0, 2), (0, 1), (1, 3)):  # The script starts again on each new connection.
+        cluster.tell(leader, wire.SendCalls(job, 1, 0, 0, b"", None, failures[first:last], first), COMMAND)
+
+    def answer(**who: Any) -> Any:
+        return cluster.tell(leader, wire.StatusRequest(1, f"failures:{JOB_ID}", **who), OTHER)[-1]
+
+    assert msgspec.json.decode(answer(user="anna").data, type=list[wire.FailedCall]) == failures
+    for refused in (answer(is_viewer=True), answer(user="bert")):
+        assert refused.error and not refused.data

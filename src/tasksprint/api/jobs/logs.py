@@ -84,6 +84,14 @@ async def _longest_scheduler_log(connection: ClusterConnection, job_id: str) -> 
     return status["id"], text
 
 
+async def read_failures(connection: ClusterConnection, job: Row) -> list[Row]:
+    """Return the failed calls that the script has reported for the job with this status. Raises ClusterError."""
+    if not job.get("calls", {}).get("failures"):
+        return []
+    failures = await connection.query(queries.ListFailedCalls(job["job"]))
+    return failures if isinstance(failures, list) else []  # The job may just have been archived.
+
+
 def departed_since(departed: list[Row], job_age_s: float) -> list[str]:
     """Return the ids of those clients in `departed` that died or left after the job began, `job_age_s` seconds ago."""
     return [row["client"] for row in departed if row["silent_ms"] / 1000 <= job_age_s + CLOCK_SKEW_S]

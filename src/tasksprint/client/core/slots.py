@@ -106,6 +106,9 @@ class Slots:
         node = self._actors.admit(job, request)
         return 0 if node is None else node.number
 
+    def cores_of(self, node: int) -> int:
+        return self._nodes[node].cores if node in self._nodes else 0
+
     def end_job(self, job: int) -> None:
         """Stop the job's nodes. All its attempts must have ended already."""
         for node in (*self._jobs.pop(job).nodes.values(), *self._actors.end_job(job)):

@@ -219,7 +219,8 @@ class _ActorCall:
         # After output, the script sends a step, which gets the same outcome and announces the output.
         values = {key: text for key, text in done.result.items() if isinstance(text, bytes) and not run.has_printed}
         _reply(self._link, LeaseReply(self._call.serial, values))
-        self._owner.logs.ran(self._job, leases.task_number(self._call.serial), run.name, node.number, run_us / 1e6)
+        task, cores = leases.task_number(self._call.serial), self._owner.core.slots.cores_of(node.number)
+        self._owner.logs.ran(self._job, task, run.name, node.number, cores, run_us / 1e6, has_raised=bool(done.raised))
 
     def node_failed(self, node: NodeProcess, run: Run, kind: str, error: str) -> None:
         _reply(self._link, LeaseReply(self._call.serial, crash=error if kind == "crash" else ""))

@@ -49,10 +49,12 @@ class SentRun(NamedTuple):
 
 
 class RunDetails(NamedTuple):
-    """The fields of a `TaskLine` that are known when the node has answered, before the result has been hashed."""
+    """What is known of an attempt when the node has answered, before the result has been hashed."""
 
     peak_bytes: int = 0
     raised: str = ""
+    calls: int = 1
+    raised_calls: int = 0
 
 
 NO_DETAILS = RunDetails()
@@ -82,6 +84,9 @@ class TaskLog:
     def add_details(self, task: int, attempt: int, details: RunDetails) -> None:
         if (task, attempt) in self._running:
             self._details[task, attempt] = details
+
+    def details(self, task: int, attempt: int) -> RunDetails:
+        return self._details.get((task, attempt), NO_DETAILS)
 
     def ended(self, task: int, attempt: int, digest: bytes, error: str) -> SentRun | None:
         """Log the end of an attempt. Return its `Run` effect and start time, or None if it was not running."""
@@ -142,9 +147,8 @@ def _line(run: Run, digest: str, error: str, details: RunDetails = NO_DETAILS, w
     assign = run.assign
     args = assign.args.replace(b"\n", b" ") if b"\n" in assign.args else assign.args or b"null"
     inputs: Any = list(map(_input, run.inputs)) if written is None else written
-    return encode(
-        TaskLine(assign.task, assign.attempt, assign.name, assign.seed, Raw(args), inputs, digest, error, *details)
-    )
+    end = digest, error, details.peak_bytes, details.raised
+    return encode(TaskLine(assign.task, assign.attempt, assign.name, assign.seed, Raw(args), inputs, *end))
 
 
 def _input(each: Input) -> InputLine:
@@ -189,7 +193,7 @@ class JobLogs:
         self._for_scripts: dict[int, OutputQueue] = {}
         # The timings of the jobs that ended most recently.
         self._recently_ended: deque[tuple[int, TaskTimes]] = deque(maxlen=RECENT_JOBS_KEPT)
-        self._recent, self._load = RecentActivity(), MachineLoad(programs.parent, self._old)
+        self._recent, self._load = RecentActivity(self._epoch_s + clock()), MachineLoad(programs.parent, self._old)
 
     def _folder(self, job_id: str) -> Path:
         return self._all / folder_name(job_id)
@@ -239,9 +243,10 @@ class JobLogs:
         job, task, number = attempt
         logs = self._logs.get(job)
         if logs is not None:
+            _, _, calls, raised = logs.tasks.details(task, number)
             begun = logs.tasks.ended(task, number, digest, error)
             if begun is not None:
-                logs.times.ran(*begun, FAILED if error else DONE, self._clock())
+                logs.times.ran(*begun, FAILED if error or raised == calls else DONE, self._clock(), calls, raised)
 
     def answered(self, attempt: AttemptId, task: int, digest: bytes) -> None:
         """Record the call that has begun as this attempt of a lease, under a task number of its own."""
@@ -251,11 +256,11 @@ class JobLogs:
             self._logs[job].tasks.begun(run, begun.sent_s)
             self.ended((job, task, number), digest)
 
-    def ran(self, job: int, task: int, name: str, node: int, took_s: float) -> None:
+    def ran(self, job: int, task: int, name: str, node: int, cores: int, took_s: float, *, has_raised: bool) -> None:
         """Record the time of an actor's leased call, which has just ended."""
         if job in self._logs:
-            run, now_s = Run(node, Assign(job, task, 1, name, b"", 0, b"", (), 0, 1, False), ()), self._clock()
-            self._logs[job].times.ran(run, now_s - took_s, DONE, now_s)
+            run, now_s = Run(node, Assign(job, task, 1, name, b"", 0, b"", (), 0, cores, False), ()), self._clock()
+            self._logs[job].times.ran(run, now_s - took_s, FAILED if has_raised else DONE, now_s)
 
     def stopped(self, attempt: AttemptId) -> None:
         """Record that an attempt was stopped. It appears in the timings but not in the task log."""
@@ -370,7 +375,7 @@ class JobLogs:
             for run, sent_s in tasks.running_tasks():
                 began_s = max(self._epoch_s + sent_s, times.free_since(run.node))
                 name, call = (run.assign.name, call_label(run.assign.args)) if sees(job) else (OTHERS, "")
-                running.append(Running(run.node, job, run.assign.task, name, began_s, call))
+                running.append(Running(run.node, job, run.assign.task, name, began_s, call, run.assign.cores))
         return self._recent.since(since_ms / 1_000, self._epoch_s + self._clock(), running, self._load.now(), sees)
 
     def _program(self, job_id: str) -> bytes:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tasksprint import limits
 from tasksprint.client.core.effects import Run
-from tasksprint.wire.task_times import FETCHED, SHORT, Reader, Span, epoch_record, name_record, pack
+from tasksprint.wire.task_times import FETCHED, SHORT, Reader, Span, epoch_record, name_record, pack, shape_record
 
 # The maximum number of distinct task names and client addresses in one file. Any further name is recorded as the last
 # name that fitted.
@@ -34,11 +34,13 @@ class TaskTimes:
         self._reader = Reader()
         self._bytes = path.stat().st_size if path.exists() else 0
 
-    def ran(self, run: Run, sent_s: float, kind: int, now_s: float) -> None:
+    def ran(self, run: Run, sent_s: float, kind: int, now_s: float, calls: int = 1, raised: int = 0) -> None:
         assign = run.assign
         name = self._names.get(assign.name)
         if name is None:
             name = self._named(assign.name)
+        if calls != 1 or assign.cores != 1:
+            self._waiting += shape_record(assign.cores, calls, raised)
         self._waiting += pack(
             now_s, assign.task, assign.attempt & SHORT, run.node & SHORT, kind, name,
             run.waited_ms, run.queued_ms, now_s - sent_s,

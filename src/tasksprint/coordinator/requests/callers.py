@@ -33,6 +33,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from tasksprint import limits
+from tasksprint.coordinator.requests.call_accounts import CallAccounts
 from tasksprint.coordinator.requests.dead_callers import HUNG_UP_MAX_MS, DeadCallers
 from tasksprint.paxos import Replica
 from tasksprint.view.jobs import withdrawals
@@ -52,7 +53,6 @@ from tasksprint.wire import messages as wire
 HOLDER_SILENT_MS = 10_000  # A caller that is silent for this long may lose its detached job to another.
 ENDS = 1_000  # The maximum number of task outcomes (results or failures) in one message to a caller.
 NAMES = 1_000  # The maximum number of names of unfinished tasks that are sent to a caller when it takes over a job.
-COUNTS_KEPT = 200  # The number of jobs for which the callers' counts of their calls are kept.
 ENDS_BYTES = limits.FRAME_BYTES // 4
 # Stop sending task outcomes while this many bytes of them are unacknowledged.
 UNACKED_BYTES = limits.LINK_BUFFER_BYTES // 4
@@ -107,8 +107,7 @@ class Callers:
         self._callers: dict[int, Caller] = {}  # The sessions, by job number.
         self._dead = DeadCallers(offer)
         self._adopting: dict[tuple[str, str], int] = {}  # The session that is about to get an (owner, name).
-        # What the callers of recent jobs have last reported, by job number, with the latest report last.
-        self.counts: dict[int, wire.CallCounts] = {}
+        self.accounts = CallAccounts()
 
     # --- Opening a job ---
 
@@ -176,11 +175,7 @@ class Callers:
         job = self._core.machine.job(message.job)
         if job is not None:
             self._renew_deadline(job)
-        if message.counts is not None:
-            self.counts.pop(message.job, None)
-            self.counts[message.job] = message.counts
-            if len(self.counts) > COUNTS_KEPT:
-                del self.counts[next(iter(self.counts))]
+        self.accounts.update(message)
         if message.number not in (0, caller.offered + 1):
             return  # This is a retransmission of a batch that is already queued or logged.
         if message.last_event > caller.heard:
@@ -269,7 +264,7 @@ class Callers:
         for number in [number for number, caller in self._callers.items() if caller.link == link]:
             caller, job = self._callers.pop(number), self._core.machine.job(number)
             if job is not None and job.spec.caller == "detached":  # Its calls continue, but nobody counts them.
-                self.counts.pop(number, None)
+                self.accounts.forget(number)
             if job is not None and hung_up and not caller.outlasts_close:
                 silent_ms = self._core.machine.time_ms - caller.last_received_ms
                 election_ms = self._core.replica.timing.election_ms
@@ -290,7 +285,7 @@ class Callers:
         self._callers.clear()
         self._dead.clear()
         self._adopting.clear()
-        self.counts.clear()
+        self.accounts.clear()
         return links
 
 

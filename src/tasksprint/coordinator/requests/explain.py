@@ -43,9 +43,12 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
             reasons = ["it was ended by `ex.end()` or `tasksprint cancel`" if job.spec.caller == "detached" else ""]
         if job.raised.latest:
             reasons.append(f"{counts.failed} of {counts.total} {counts.unit} failed ({job.raised.latest})")
+        if counts.cancelled:
+            reasons.append(f"{counts.cancelled} never ran")
         return Explanation(f"{head}: {'; '.join(filter(None, reasons))}" if any(reasons) else head)
     failed = f", {counts.failed} failed" if counts.failed else ""
     failed += f" ({job.raised.latest})" if job.raised.latest else ""
+    failed += f", {counts.cancelled} never ran" if counts.cancelled else ""
     head += f", {counts.done} of {'at least ' * counts.has_more}{counts.total} {counts.unit} are done{failed}: "
     return _prefixed(head, _obstacle(machine, job, progress))
 

@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
+from tasksprint.coordinator.requests.call_accounts import CallAccounts
 from tasksprint.view.state.records import JobState
 from tasksprint.view.vocabulary import call_label, lacks_sandbox
-from tasksprint.wire.messages import CallCounts
 from tasksprint.wire.scaling import ScalingStatus
 
 ROWS_SHOWN = 100
@@ -26,13 +26,13 @@ class Progress:
 
     def __init__(
         self,
-        call_counts: Mapping[int, CallCounts] | None = None,
+        accounts: CallAccounts | None = None,
         barred: Container[int] = (),
         client_releases: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         """`barred` has the jobs whose schedulers this coordinator must not run, because it has no sandbox."""
         self._barred, self.client_releases = barred, client_releases
-        self._call_counts = {} if call_counts is None else call_counts
+        self._accounts = accounts or CallAccounts()
         # Maps (job, task, attempt) to (client, progress in thousandths). The least recently updated entry is first.
         self._reported: dict[tuple[int, int, int], tuple[str, int]] = {}
 
@@ -57,8 +57,12 @@ class Progress:
 
     def calls(self, job: int) -> dict[str, Any]:
         """Return the field that a job's status gains if its Executor has reported the counts of its calls."""
-        counts = self._call_counts.get(job)
-        return {"calls": msgspec.to_builtins(counts)} if counts is not None and counts.stages else {}
+        counts = self._accounts.counts.get(job)
+        is_known = counts is not None and (counts.stages or counts.cancelled or counts.ended_by)
+        return {"calls": msgspec.to_builtins(counts)} if is_known else {}
+
+    def failed_calls(self, job: int) -> object:
+        return msgspec.to_builtins(self._accounts.failures.get(job, []))
 
     def idle(self, job: int) -> dict[str, str]:
         """Return the field that a job's status gains while no coordinator runs its scheduler."""

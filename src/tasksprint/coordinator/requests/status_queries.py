@@ -80,12 +80,16 @@ def _status_answer(
         case queries.ListJobs():
             visible = (row for row in machine.status_jobs() if user in ("", row["owner"]))
             answer = [row | progress.calls(row["number"]) for row in visible]
+        case queries.ListLosses():
+            answer = machine.losses(user)
         case queries.MeasureDemand():
             answer = msgspec.to_builtins(machine.demand())
         case queries.DrainProgress():
             answer = machine.drained(query.client)
         case queries.FailedStep() if question.is_viewer:
             return "a viewer may not read the arguments of calls", b""
+        case queries.ListFailedCalls() if question.is_viewer:
+            return "a viewer may not read the errors of calls", b""
         case queries.JobQuery():
             job = machine.find_job(query.job_id)
             if job is None:
@@ -111,6 +115,8 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return explain_actors(machine.actors(job, query.actor), progress)
         case queries.FailedStep():
             return machine.failed_step(job, query.task)
+        case queries.ListFailedCalls():
+            return progress.failed_calls(job.number)
         case queries.WhyJob():
             return why_job(machine, job, progress)
         case queries.WhyTask():

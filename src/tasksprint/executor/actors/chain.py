@@ -135,6 +135,7 @@ class ActorChain(Resident):
             self.residents.reject(call, self.error)
             return
         self.queue.append(call)
+        self.residents.open_calls.counter.called_actors.add(self.number)
         self.send_soon()
 
     def kill(self, call: MethodCall) -> bool:

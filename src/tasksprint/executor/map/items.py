@@ -132,7 +132,7 @@ class Item:
         self.value = PENDING
         self.error: BaseException | None = None
 
-    def end(self, value: Any, error: BaseException | None = None) -> None:
+    def end(self, value: Any, error: BaseException | None = None, task: int = 0) -> None:
         """Set the item's result or error, and drop its input data. The caller must notify `group.changed`."""
         del self.request, self.arguments, self.ticket
         self.error = error
@@ -141,7 +141,7 @@ class Item:
         elif self.cancelled():
             self.group.tally.cancelled += self.weight
         else:
-            self.group.tally.failed += self.weight
+            self.group.tally.fail(self, self.group.name, self.weight, error, task)
         self.value = value
 
     def result(self, timeout: float | None = None) -> Any:

@@ -108,7 +108,7 @@ def apply_outcome(
         arrival = call.arrival if where == ranges.IN_PIECE else files.stage(memoryview(buffers.pop()))
         result = (item.ticket, _parts(pickled, buffers)) if item.ticket is not None and kind == blobs.VALUE else None
         if (undelivered := files.commit(arrival, item, result)) is not None:
-            item.end(None, undelivered)
+            item.end(None, undelivered, call.task)
             return True
     try:
         value = unpickling.loads(pickled, buffers)
@@ -117,7 +117,7 @@ def apply_outcome(
         value, error = None, outcomes.unloadable(item, fault)
     if error is not None:
         files.explain(error, item)
-    item.end(value, error)
+    item.end(value, error, call.task)
     return True
 
 

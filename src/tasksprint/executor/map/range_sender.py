@@ -248,7 +248,7 @@ class RangeSender:
             items[0].has_run = True
             if items[0].tries and end is not None and end.state == "failed":
                 error = range_calls.failure_after_retries(items[0], end.error)
-            items[0].end(None if error is not None else call.result(), error)
+            items[0].end(None if error is not None else call.result(), error, call.task)
             self._announce(items)
             self._close_task(call, [])
         elif error is None:
@@ -268,7 +268,7 @@ class RangeSender:
         except RecordFailed as error:
             self._runner.files.failures.add(error, call.items[0])
             for item in call.items[: len(found)]:
-                item.end(None, error)
+                item.end(None, error, call.task)
             self._announce(call.items[: len(found)])
             return []
         for item, outcome in zip(call.items, found, strict=False):

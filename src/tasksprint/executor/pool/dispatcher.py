@@ -69,6 +69,10 @@ class Dispatcher:
         """Note that a callback of the user gets an exception."""
         submission_of(self.executor).session.on_read(error)
 
+    def on_exit(self, error: BaseException | None) -> None:
+        """Note how the Pool's `with` block has ended."""
+        submission_of(self.executor).session.open_calls.counter.on_script_end(error)
+
     def check_failures(self) -> None:
         """Raise the exception of a call that the standard pool would have run, unless the script has seen one."""
         submission_of(self.executor).session.files.failures.check()

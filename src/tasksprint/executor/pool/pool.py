@@ -362,6 +362,7 @@ class Pool(_StandardPool):
 
     def __exit__(self, *error: object) -> None:
         """Terminate the Pool. As in the standard pool, this does not wait for unfinished calls."""
+        self._dispatcher.on_exit(next((each for each in error if isinstance(each, BaseException)), None))
         self.terminate()
 
     # `warn` is bound here, because the module's globals may be gone when this runs at exit.

@@ -61,25 +61,31 @@ class OpenCalls:
         """Return a future that has already failed with `error`, for a call that cannot be submitted."""
         call: Call[Any] = Call(self.owner, 0, name, None)
         self.on_unsent(error, call)
+        with self._thread.lock:
+            tally = self.counter.tally(name)
+            tally.submitted += 1
+            self._thread.post(tally.fail, "an unsent call", name, 1, error)
         call.set_exception(error)
         return call
 
     # --- The session's thread ---
 
     def resolve(self, call: Call[Any], value: Any) -> None:
-        self._count(call, is_done=True)
+        self._count(call, None)
         self._finish(call, call.set_result, value)
 
     def reject(self, call: Call[Any], error: BaseException) -> None:
         self._explain(error, call)
-        self._count(call, is_done=False)
+        self._count(call, error)
         self._finish(call, call.set_exception, error)
 
-    def _count(self, call: Call[Any], *, is_done: bool) -> None:
+    def _count(self, call: Call[Any], error: BaseException | None) -> None:
         """Count an outcome before the future gets it, so that the user never sees a count that lags behind."""
         if call.tally is not None and not call.withdrawn:
-            call.tally.done += call.weight * is_done
-            call.tally.failed += call.weight * (not is_done)
+            if error is None:
+                call.tally.done += call.weight
+            else:
+                call.tally.fail(call, call.name, call.weight, error, call.task)
             call.tally = None
 
     def _finish(self, call: Call[Any], set_outcome: Callable[[Any], None], outcome: Any) -> None:

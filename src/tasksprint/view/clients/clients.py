@@ -10,7 +10,7 @@ from itertools import islice
 from tasksprint.basics.names import ONLY
 from tasksprint.legacy.view import earlier_balance
 from tasksprint.limits import CLIENT_DEATHS, CLIENTS_REMEMBERED
-from tasksprint.view.clients import draining
+from tasksprint.view.clients import draining, losses
 from tasksprint.view.jobs import events, retained_outputs
 from tasksprint.view.operations import Held, Leave, Offer, Register
 from tasksprint.view.placement import backoff
@@ -44,7 +44,10 @@ def register(state: ClusterState, operation: Register) -> None:
     if old is not None:
         if old.alive:
             detail = "" if is_same_process else NEW_PROCESS
+            losses.died(state, old)
             end_session(state, old, counts=was_heard(state, old), has_died=was_heard(state, old), detail=detail)
+        if is_same_process:
+            losses.returned(state, old)
         suspects.settle(state, old, has_died=not is_same_process)
         state.dead.pop(old.id, None)
         nonces = [one for one in [*old.nonces, old.nonce] if one != operation.nonce][-NONCES_KEPT:]
@@ -131,6 +134,7 @@ def leave(state: ClusterState, operation: Leave) -> None:
         state.refuse("no such session")
         return
     has_expired = expiring_clients.has_expired(state, client)
+    losses.left(state, client, operation.running)
     for number, task_number, ran_ms in operation.running:
         job = state.try_work_on(number)
         task = job.tasks.get(task_number) if job is not None else None
@@ -152,6 +156,8 @@ def mark_dead(state: ClusterState, client: Client, *, counts: bool) -> None:
     is false if the client left on purpose.
     """
     silent_ms = state.time_ms - max(client.heard_ms, state.amnesty_ms)
+    if counts:
+        losses.died(state, client)
     end_session(state, client, counts=counts and was_heard(state, client), has_died=counts)
     if counts:
         fields = {"client": client.id, "silent_ms": silent_ms}
@@ -201,6 +207,7 @@ def end_session(state: ClusterState, client: Client, *, counts: bool, has_died: 
     state.live_clients.pop(client.id, None)
     state.capacity.leave(client)
     state.working.pop(client.id, None)
+    state.heard_indexes.pop(client.id, None)
     state.changed.clients.add(client.id)
     state.note("session ends", client.id, client.incarnation)
     needed_results, ended = client.needed_results, client.attempts

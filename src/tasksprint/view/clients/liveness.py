@@ -139,6 +139,7 @@ def record_heartbeat(state: ClusterState, client_id: str) -> None:
     client = state.clients.get(client_id)
     if client is not None and client.alive:
         client.heard_ms, client.heard_by = state.time_ms, state.ballot
+        state.heard_indexes[client_id] = state.index
         del state.live_clients[client_id]
         state.live_clients[client_id] = None
         state.forget_changes(client)

@@ -36,11 +36,12 @@ from tasksprint.view.state.records import (
     Supply,
     TaskSpec,
 )
-from tasksprint.view.vocabulary import Restart
+from tasksprint.view.vocabulary import Loss, Restart
 
 DIGESTS_KEPT = 4_096
 NEWS_KEPT = 100
 RESTARTS_KEPT = 2_000
+LOSSES_KEPT = 20
 NO_JOB = 0  # Job numbers start at 1.
 
 # A log message: a %-style format string with named fields, and the values of the fields.
@@ -257,6 +258,8 @@ class ClusterState:
         # since the current leader took over are kept.
         self.news: deque[News] = deque(maxlen=NEWS_KEPT)
         self.restarts: deque[tuple[int, Restart]] = deque(maxlen=RESTARTS_KEPT)  # Each with its job's number.
+        self.losses: deque[Loss] = deque(maxlen=LOSSES_KEPT)
+        self.heard_indexes: dict[str, int] = {}  # For each live client, the log entry with its latest heartbeat.
         self.digests: deque[tuple[int, bytes]] = deque(maxlen=DIGESTS_KEPT)
         # For each (client, job), the set of results that the client holds, if the snapshot in progress has yet to write
         # that set.
