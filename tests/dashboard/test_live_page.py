@@ -2,25 +2,19 @@
 
 import colorsys
 import os
-import re
-import subprocess
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
-from tests.cli.by_hand import TASKSPRINT
 from tests.cluster.isolated import isolated_cluster
 from tests.dashboard import browser
+from tests.dashboard.live import RED_PIXELS, dashboard, options_of, text
 from tests.waiting import wait_until
 
 from tasksprint import Executor
 
 pytest.importorskip("uvicorn")
 pytestmark = [pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed"), pytest.mark.slow]
-RED_PIXELS = """(canvas) => {
-  const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height)
-  return data.filter((red, at) => at % 4 === 0 && red > 1.8 * Math.max(data[at + 1], data[at + 2])).length
-}"""
 
 
 def simulate(number):
@@ -30,23 +24,6 @@ def simulate(number):
 def wait_for(path):
     while not os.path.exists(path):
         time.sleep(0.01)
-
-
-@contextmanager
-def dashboard(*options):
-    command = [*TASKSPRINT, "dashboard", "--listen", "127.0.0.1:0", *options]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server, closing(browser.Browser()) as page:
-        try:
-            page.scheme("light")
-            page.open(re.search(r"http://\S+", server.stderr.readline())[0])
-            yield page
-            assert page.errors() == []
-        finally:
-            server.kill()
-
-
-def text(selector):
-    return f"[...document.querySelectorAll('{selector}')].map((each) => each.textContent).join('|')"
 
 
 def test_a_long_map_on_a_local_executor(tmp_path, monkeypatch):
@@ -94,22 +71,24 @@ def hue(colour):
 
 @pytest.mark.faults
 def test_a_killed_client_stays_with_its_lost_calls(tmp_path):
-    with isolated_cluster(tmp_path, clients=2, slots=1) as cluster, cluster.executor() as executor:
-        options = ["--coordinators", cluster.address, "--cluster", cluster.options["cluster"]]
-        with dashboard(*options, "--secret-file", cluster.options["secret_file"]) as page:
-            future = executor.submit(wait_for, cluster.shared / "go")
-            try:
-                page.until("[...document.querySelectorAll('canvas')].some((each) => /^1 tasks/.test(each.ariaLabel))")
-                ids = cluster.client_ids()
-                (row,) = [row for row in cluster.status()["clients"] if row["ready"]]
-                (survivor,) = set(ids.values()) - {row["client"]}
-                time.sleep(3)  # The lost run must be long enough to be seen.
-                cluster.kill(row["labels"][0])
-                lost = page.until(f"{text('.dead .lost')}.match(/.*ran again.*/)?.[0]")
-            finally:
-                (cluster.shared / "go").touch()
-            assert lost.startswith(f"call {future.number} (wait_for) was lost") and lost.endswith(survivor[:6])
-            assert page.value(text(".dead .share")).startswith("died at ")
-            wait_until(lambda: page.value(f"({RED_PIXELS})(document.querySelector('.dead canvas'))") > 200)
-            assert page.value(f"({RED_PIXELS})(document.querySelector('.machine:not(.dead) canvas'))") == 0
-            page.picture(tmp_path / "killed.png")
+    with (
+        isolated_cluster(tmp_path, clients=2, slots=1) as cluster,
+        cluster.executor() as executor,
+        dashboard(*options_of(cluster)) as page,
+    ):
+        future = executor.submit(wait_for, cluster.shared / "go")
+        try:
+            page.until("[...document.querySelectorAll('canvas')].some((each) => /^1 slots/.test(each.ariaLabel))")
+            ids = cluster.client_ids()
+            (row,) = [row for row in cluster.status()["clients"] if row["ready"]]
+            (survivor,) = set(ids.values()) - {row["client"]}
+            time.sleep(3)  # The lost run must be long enough to be seen.
+            cluster.kill(row["labels"][0])
+            lost = page.until(f"{text('.dead .lost')}.match(/.*ran again.*/)?.[0]")
+        finally:
+            (cluster.shared / "go").touch()
+        assert lost.startswith(f"call {future.number} (wait_for) was interrupted") and lost.endswith(survivor[:6])
+        assert page.value(text(".dead .share")).startswith("died at ")
+        wait_until(lambda: page.value(f"({RED_PIXELS})(document.querySelector('.dead canvas'))") > 200)
+        assert page.value(f"({RED_PIXELS})(document.querySelector('.machine:not(.dead) canvas'))") == 0
+        page.picture(tmp_path / "killed.png")

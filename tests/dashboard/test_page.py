@@ -53,6 +53,7 @@ class FakeConnection:
         stream = actor | {"actor": 7, "name": "", "stream": True, "reason": NAME}
         responses["cluster"]["actors"] = [actor | {"actor": 2, "reason": ""}, stream]
         responses["jobs"] = [self.job("6" * 32, "quiet", 5), self.job(JOB, NAME, round(time.monotonic() * 1_000))]
+        responses["losses"] = []
         why = "task 7 waits for a machine with the label gpu"
         return json.dumps(responses.get(what, why if what.startswith("explain") else responses["jobs"][1])).encode()
 

@@ -34,6 +34,9 @@ def test_each_moment_of_each_slot_has_one_reason(timeline: Timeline) -> None:
     assert {kind: round(seconds, 3) for kind, seconds in account.seconds.items()} == {
         "computing": 15,  # Tasks 1 to 4.
         "lost": 1,  # Task 5.
+        "stopped": 0,
+        "leftover": 0,
+        "outage": 0,
         "starting": 1,  # Task 2 waits for its node.
         "inputs": 1,  # Task 3 waits from 4 to 5.
         "transfer": 1,  # Task 3's input is fetched from 5 to 6.
@@ -42,6 +45,9 @@ def test_each_moment_of_each_slot_has_one_reason(timeline: Timeline) -> None:
         "nothing": 7,  # One slot of `one` while task 3 runs, and `two` after task 5.
     }
     assert account.advice[0].startswith("23% of the time: no task for this slot")
+    assert "fewer machines" not in account.advice[0], "all three slots were needed at first"
+    timeline.machines[0].slots = 3
+    assert account_of(timeline).advice[0].endswith("or use fewer machines.")
 
 
 def test_the_report_is_self_contained_and_escapes_names(timeline: Timeline) -> None:
@@ -50,3 +56,15 @@ def test_the_report_is_self_contained_and_escapes_names(timeline: Timeline) -> N
     assert "&lt;b&gt;name" in text
     assert "<b>" not in text
     assert not re.search(r"https?:|src=|<link|<script|url\(", text)
+
+
+def test_cores_failed_calls_and_the_start_of_a_machine_decide_the_shares() -> None:
+    early, late = MachineTimeline("early", slots=3), MachineTimeline("late", slots=1, started_s=8)
+    early.tasks = [Span(DONE, 1, 1, 1, "work", 0, 10, cores=2, calls=20, raised=5)]
+    late.tasks = [ran(2, 1, 8, 9)]
+    account = account_of(Timeline("1" * 32, "", [early, late], outages=[(9, 11)], noun="call"))
+    assert {kind: seconds for kind, seconds in account.seconds.items() if seconds} == {
+        "computing": 16, "lost": 5, "leftover": 10, "outage": 1,
+    }  # fmt: skip
+    assert (account.stages[0].count, account.stages[0].failed) == (21, 5)
+    assert "task" not in " ".join(account.advice).replace("tasksprint", "")

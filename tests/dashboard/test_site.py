@@ -77,7 +77,7 @@ class FakeConnection:
         jobs = [job(1, "done", 100), {**job(2, "running", self.done), "waits_for_caller": self.waits_for_caller}]
         jobs.append({**job(3, "running", 0), "internal": True})
         other = what if what.startswith("explain") else {**jobs[1], "name": what}
-        return json.dumps({"jobs": jobs, "cluster": {"clients": [CLIENT]}}.get(what, other)).encode()
+        return json.dumps({"jobs": jobs, "losses": [], "cluster": {"clients": [CLIENT]}}.get(what, other)).encode()
 
     query_one = ClusterConnection.query_one
 
@@ -124,7 +124,7 @@ def test_many_viewers_cause_one_query_of_the_cluster(clock: list[float]) -> None
         cluster = FakeConnection()
         watch = watch_of(cluster)
         first = await asyncio.gather(*(watch.state() for _ in range(1_000)))
-        assert cluster.asked == ["cluster", "jobs"]
+        assert cluster.asked == ["cluster", "jobs", "losses"]
         assert all(state is first[0] for state in first)
         clock[0] += 5
         cluster.done = 40
@@ -144,7 +144,7 @@ def test_many_viewers_of_a_job_cause_one_query_for_it(clock: list[float]) -> Non
         cluster = FakeConnection()
         watch = watch_of(cluster)
         await asyncio.gather(watch.state(), *(watch.query(queries.JobStatus(str(number % 2))) for number in range(100)))
-        assert sorted(cluster.asked) == ["cluster", "job:0", "job:1", "jobs"]
+        assert sorted(cluster.asked) == ["cluster", "job:0", "job:1", "jobs", "losses"]
         clock[0] += 5
         await watch.query(queries.JobStatus("1"))
         assert cluster.asked.count("job:1") == 2
@@ -252,7 +252,7 @@ def test_the_terminal_view_shows_the_same_state(clock: list[float]) -> None:
     console = Console(width=150, record=True, file=io.StringIO())
     console.print(screen(state))
     shown = console.export_text()
-    for words in (NAME, "10 of 100 tasks", "██░░", "4/4", "leads", "does not answer", "host", "50%", "waits for a GPU"):
+    for words in (NAME, "10 of 100 tasks", "██░░", "2/4", "leads", "does not answer", "host", "50%", "waits for a GPU"):
         assert words in shown
 
 

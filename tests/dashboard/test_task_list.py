@@ -2,7 +2,8 @@
 
 from msgspec import Raw
 
-from tasksprint.dashboard.watch import ROWS_SHOWN, attempt_rows, search
+from tasksprint.dashboard.call_list import ROWS_SHOWN, attempt_rows, search, with_failures
+from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire.task_log import JobLine, TaskLine, encode
 
 
@@ -47,3 +48,24 @@ def test_failed_tasks_or_the_largest_come_first():
     assert (found(""), found("", by_memory=True)) == ([3, 4, 5, 6, 2], [2, 4, 3, 5, 6])
     many = search(ROWS * ROWS_SHOWN, "failed")
     assert (len(many["tasks"]), many["matching"], many["all"]) == (ROWS_SHOWN, 2 * ROWS_SHOWN, 5 * ROWS_SHOWN)
+
+
+def test_the_script_has_the_last_word_on_failed_calls():
+    def attempt(task, label, **fields):
+        arguments = Raw(encode(label_arguments(label)))
+        return encode(TaskLine(task, 1, "fit", 0, arguments, digest="ab", **fields)) + b"\n"
+
+    log = LOG.partition(b"\n")[0] + b"\n" + attempt(1, "call 1") + attempt(2, "calls 2 to 9", raised="ValueError")
+    log += attempt(3, "calls 10 to 19", raised="Unreported") + attempt(4, "actor calls 2 to 9")
+    errors = {"call 1": "Conflict", "call 3": "ValueError", "call 4": "KeyError", "call 30": "BrokenProcessPool"}
+    failures = [{"call": call, "name": "fit", "error": error, "task": 0} for call, error in errors.items()]
+    rows = search(with_failures(attempt_rows(log, "mars", ()), failures), "")["tasks"]
+    assert [(row["call"], row["state"], row["error"], row["host"]) for row in rows] == [
+        ("call 1", "failed", "Conflict", "mars"),
+        ("call 3", "failed", "ValueError", "mars"),
+        ("call 4", "failed", "KeyError", "mars"),
+        ("calls 10 to 19", "failed", "Unreported", "mars"),
+        ("call 30", "failed", "BrokenProcessPool", ""),
+        ("calls 2 to 9", "ran", "", "mars"),
+        ("actor calls 2 to 9", "done", "", "mars"),
+    ]

@@ -1,7 +1,9 @@
 """The read-only web dashboard, and the timelines and reports of jobs.
 
-- `watch` queries the coordinators, and `machines` queries the clients. `site` serves the page, its JSON data and the
-  metrics. `access` admits only those who have a token.
+- `watch` queries the coordinators, and `machines` queries the clients. `scripts` follows the user's local clusters.
+  `site` serves the page, its JSON data and the metrics. `access` admits only those who have a token.
+- `call_list`, `losses` and `wording` present what the scripts and the leader have reported. Events are never inferred
+  from the difference between two polls.
 - `timeline` collects the times at which a job's tasks ran. `perfetto` exports these times as a trace. `accounting`
   analyses them, and `report` shows the analysis as HTML.
 - `browsers/` is a separate web site. A browser that opens it joins the cluster as a client.

@@ -1,12 +1,15 @@
 """Break down how a job's slot time was spent, and suggest improvements. This module does no I/O.
 
-The period analysed runs from the first task's arrival at a client to the last task's end. Every moment of every slot in
-that period is attributed to one of the categories in KINDS. The time of an idle slot goes to the first of these
-categories that applies:
+The period analysed runs from the first task's arrival at a client to the last task's end. Every moment in that period
+in which a slot existed is attributed to one of the categories in KINDS. A task takes as many slots as it has cores. If
+it runs several calls, they get equal shares of its time. The time of an idle slot goes to the first of these categories
+that applies:
 
+    leftover      fewer slots are free on this machine than its tasks need
     starting      a task on this machine has all its inputs and waits for a node to start
     transfer      a task on this machine waits for its inputs, and an input is being transferred
     inputs        a task on this machine waits for inputs that are still being computed
+    outage        a machine has died, and its tasks have not been given to others yet
     deciding      the scheduler is running
     coordination  no task runs anywhere, because reports, decisions and assignments are in transit
     nothing       tasks are running elsewhere, but there is no task for this slot
@@ -14,23 +17,31 @@ categories that applies:
 
 from __future__ import annotations
 
+import bisect
+import itertools
+import math
 import statistics
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from tasksprint.dashboard.timeline import MachineTimeline, Timeline, node_rows
-from tasksprint.wire.task_times import DONE, Span
+from tasksprint.dashboard.wording import task_title
+from tasksprint.wire.task_times import STOPPED, Span
 
+# In these texts and in the advice, {noun} is the job's word for its units of work.
 KINDS = {
-    "computing": "successful tasks",
-    "lost": "attempts that failed or were stopped",
-    "starting": "waiting for a node program to start",
+    "computing": "successful {noun}s",
+    "lost": "{noun}s that failed",
+    "stopped": "{noun}s that were stopped",
+    "leftover": "too few free slots for the cores of a {noun}",
+    "starting": "waiting for a worker process to start",
     "transfer": "transferring inputs between machines",
     "inputs": "waiting for inputs to be computed",
+    "outage": "waiting for a machine that had died",
     "deciding": "waiting for the scheduler",
     "coordination": "reports, decisions and assignments in transit",
-    "nothing": "no task for this slot",
+    "nothing": "no {noun} for this slot",
 }
 COLUMNS = 240  # The number of equal time intervals (buckets) into which the report's chart divides the job.
 SLOW = 1.5  # A machine is reported as slow if its median task time exceeds that of the other machines by this factor.
@@ -40,6 +51,8 @@ SHORT_S = 0.01
 # fraction of the job's duration.
 TAIL = 0.15
 
+ROUNDING = 1e-9  # What may remain of fractions of slots that were added and subtracted again.
+
 Interval = tuple[float, float]
 
 
@@ -48,11 +61,12 @@ class StageStats:
     """Statistics for all tasks with the same name."""
 
     name: str
-    count: int
+    count: int  # A task counts as the number of calls that it has run.
+    failed: int
     total_s: float
     median_s: float
     longest_s: float
-    longest: int  # The number of the longest task.
+    longest: int  # The number of the task that took longest for each of its calls.
 
 
 @dataclass(slots=True)
@@ -72,28 +86,44 @@ class Account:
 
     def part(self, kind: str) -> float:
         """Return the fraction of all slot time that belongs to this category in KINDS."""
-        return self.seconds[kind] / (self.slots * self.span_s or 1.0)
+        return self.seconds[kind] / (sum(self.seconds.values()) or 1.0)
 
 
 def account_of(timeline: Timeline) -> Account:
     began_s, ended_s = timeline.span_s
-    sizes = [machine.slots or len(node_rows(machine.tasks)) for machine in timeline.machines]
+    sizes = [machine.slots or _slots_used(machine) for machine in timeline.machines]
     account = Account(sum(sizes), ended_s - began_s)
     account.columns = [dict.fromkeys(KINDS, 0.0) for _ in range(COLUMNS)]
     width_s = account.span_s / COLUMNS or 1.0
-    anywhere = _merged((task.began_s, task.ended_s) for machine in timeline.machines for task in machine.tasks)
-    deciding = _merged((began, ended) for _, began, ended, _ in timeline.deciding)
+    runs = [(task.began_s, task.ended_s) for machine in timeline.machines for task in machine.tasks]
+    elsewhere = {
+        "anywhere": _merged([*runs, *((began_s, died_s) for died_s, _ in timeline.outages)]),  # Its runs are unknown.
+        "deciding": _merged((began, ended) for _, began, ended, _ in timeline.deciding),
+        "outage": _merged(timeline.outages),
+    }
     for machine, slots in zip(timeline.machines, sizes, strict=True):
-        computed_s = 0.0
-        for since, until, kind, count in _shares(machine, slots, (began_s, ended_s), anywhere, deciding):
+        computed_s = present_s = 0.0
+        for since, until, kind, count in _shares(machine, slots, (began_s, ended_s), elsewhere):
+            present_s += count * (until - since)
             account.seconds[kind] += count * (until - since)
             computed_s += count * (until - since) if kind == "computing" else 0.0
             for column, part_s in _columns(since - began_s, until - began_s, width_s):
                 account.columns[column][kind] += count * part_s
-        account.machines.append((machine, slots, computed_s / (slots * account.span_s or 1.0)))
+        account.machines.append((machine, slots, computed_s / (present_s or 1.0)))
     account.stages = sorted(_stages(timeline), key=lambda stage: -stage.total_s)
     account.advice = list(_advice(timeline, account))
     return account
+
+
+def _slots_used(machine: MachineTimeline) -> int:
+    return sum(max(task.cores for task in row) for row in node_rows(machine.tasks)) or 1
+
+
+def _presence(machine: MachineTimeline) -> Iterator[Interval]:
+    """Yield the periods in which a client existed. Of its earlier processes, only their tasks are known."""
+    if earlier := [task for task in machine.tasks if task.ended_s < machine.started_s]:
+        yield min(task.began_s - task.queued_s - task.waited_s for task in earlier), earlier[-1].ended_s
+    yield machine.started_s, math.inf
 
 
 def _merged(intervals: Iterable[Interval]) -> list[Interval]:
@@ -118,114 +148,144 @@ def _columns(since: float, until: float, width: float) -> Iterator[tuple[int, fl
 
 
 def _shares(
-    machine: MachineTimeline, slots: int, span: Interval, anywhere: list[Interval], deciding: list[Interval]
+    machine: MachineTimeline, slots: int, span: Interval, elsewhere: dict[str, list[Interval]]
 ) -> Iterator[tuple[float, float, str, float]]:
     """Yield (start, end, category, number of slots) for each interval in which a machine's activities do not change.
 
-    `anywhere` has the intervals in which a task ran on any machine, and `deciding` those in which the scheduler ran.
+    `elsewhere` has the intervals of the activities that do not belong to this machine.
     """
-    moments: list[tuple[float, str, int]] = [(span[1], "end", 0)]
+    moments: list[tuple[float, str, float]] = [(span[1], "end", 0)]
 
-    def during(since: float, until: float, what: str) -> None:
-        if until > since:
-            moments.extend(((since, what, 1), (until, what, -1)))
+    def during(since: float, until: float, what: str, weight: float = 1) -> None:
+        if until > since and weight:
+            moments.extend(((since, what, weight), (until, what, -weight)))
 
     for task in machine.tasks:
         here_s = task.began_s - task.queued_s
-        during(task.began_s, task.ended_s, "computing" if task.kind == DONE else "lost")
-        during(here_s, task.began_s, "starting")
-        during(here_s - task.waited_s, here_s, "inputs")
-    for what, intervals in (("anywhere", anywhere), ("deciding", deciding)):
+        lost = task.cores * task.failed / (task.calls or 1)
+        during(task.began_s, task.ended_s, "running", task.cores)
+        during(task.began_s, task.ended_s, "stopped" if task.kind == STOPPED else "computing", task.cores - lost)
+        during(task.began_s, task.ended_s, "lost", lost)
+        during(here_s, task.began_s, "starting", task.cores)
+        during(here_s - task.waited_s, here_s, "inputs", task.cores)
+    least = min((task.cores for task in machine.tasks if task.cores and task.calls), default=1)
+    for what, intervals in (*elsewhere.items(), ("present", _presence(machine))):
         for since, until in intervals:
             during(since, until, what)
     for fetch in machine.fetches:
         during(fetch.began_s, fetch.ended_s, "transfer")
     moments.sort()
-    now_s, counts = span[0], defaultdict(int, dict[str, int]())
+    now_s, counts = span[0], defaultdict(int, dict[str, float]())
     for at_s, what, change in moments:
         at_s = min(max(at_s, span[0]), span[1])
         if at_s > now_s:
-            for kind, count in _split(counts, slots):
+            for kind, count in _split(counts, slots, least) if counts["present"] else ():
                 yield now_s, at_s, kind, count
             now_s = at_s
         counts[what] += change
 
 
-def _split(counts: dict[str, int], slots: int) -> Iterator[tuple[str, float]]:
+def _split(counts: dict[str, float], slots: int, least: int) -> Iterator[tuple[str, float]]:
     """Divide a machine's slots among the categories in KINDS, and yield (category, number of slots) for each.
 
-    `counts` says how many activities of each type, such as running tasks or transfers, are in progress.
+    `counts` says how many activities of each type, such as running tasks or transfers, are in progress. A task needs
+    at least `least` slots.
     """
-    left = slots
+    left: float = slots
     reason = "transfer" if counts["transfer"] else "inputs"
     rest = "deciding" if counts["deciding"] else "nothing" if counts["anywhere"] else "coordination"
     for kind, count in (
         ("computing", counts["computing"]),
         ("lost", counts["lost"]),
+        ("stopped", counts["stopped"]),
+        ("leftover", slots if slots - counts["running"] < least else 0),
         ("starting", counts["starting"]),
         (reason, counts["inputs"]),
-        (rest, slots),
+        ("outage" if counts["outage"] else rest, slots),
     ):
         taken = min(left, count)
-        left -= taken
-        if taken > 0:
+        if taken > ROUNDING:
+            left -= taken
             yield kind, taken
 
 
 def _stages(timeline: Timeline) -> Iterator[StageStats]:
     by_name: dict[str, list[Span]] = {}
-    for machine in timeline.machines:
-        for task in machine.tasks:
-            by_name.setdefault(task.name, []).append(task)
+    for task in _users_tasks(timeline):
+        by_name.setdefault(task.name, []).append(task)
     for name, tasks in by_name.items():
-        times = [task.ended_s - task.began_s for task in tasks]
-        longest_s, longest = max((taken, task.task) for taken, task in zip(times, tasks, strict=True))
-        yield StageStats(name, len(tasks), sum(times), statistics.median(times), longest_s, longest)
+        tasks.sort(key=_call_s)
+        ends = list(itertools.accumulate(task.calls for task in tasks))
+        median = tasks[bisect.bisect_left(ends, ends[-1] / 2)]
+        failed, total_s = sum(task.failed for task in tasks), sum(task.ended_s - task.began_s for task in tasks)
+        longest = tasks[-1]
+        yield StageStats(task_title(name), ends[-1], failed, total_s, _call_s(median), _call_s(longest), longest.task)
+
+
+def _users_tasks(timeline: Timeline) -> Iterator[Span]:
+    return (task for machine in timeline.machines for task in machine.tasks if task.calls)
+
+
+def _call_s(task: Span) -> float:
+    """Return the mean duration of a task's calls."""
+    return (task.ended_s - task.began_s) / (task.calls or 1)
 
 
 def _advice(timeline: Timeline, account: Account) -> Iterator[str]:
     """Yield suggestions for making the job faster, starting with the categories that wasted the most slot time."""
+    noun = timeline.noun
     rules = {
-        "lost": "Run `tasksprint logs JOB` to see what these attempts printed.",
-        "starting": "Import less at the top of the node program, or give the job more tasks.",
-        "transfer": "Return smaller pieces, or compute a piece in the task that needs it.",
-        "inputs": "Split the tasks that many others depend on, or start them first.",
+        "lost": "Fix these failures first. `tasksprint logs JOB` shows what was printed.",
+        "stopped": "They were killed or cancelled, or another attempt was faster.",
+        "leftover": "Choose a number of cores that divides the slots of a machine.",
+        "starting": "Import less at the top of the program, or give the job more {noun}s.",
+        "transfer": "Return smaller pieces, or compute a piece in the {noun} that needs it.",
+        "inputs": "Split the {noun}s that many others depend on, or start them first.",
+        "outage": "A lower `--client-timeout` would notice a death sooner.",
         "deciding": "Let the scheduler start more tasks at a time.",
-        "coordination": "The whole cluster is idle between tasks. Start tasks before the previous ones have ended, "
+        "coordination": "The whole cluster is idle between {noun}s. Start {noun}s before the previous ones have ended, "
         "or put more work into each.",
-        "nothing": "There are too few concurrent tasks for these machines. Split the work into more tasks, or use "
-        "fewer machines, which would be just as fast.",
+        "nothing": "There are too few concurrent {noun}s for these slots. Split the work into more {noun}s"
+        + (", or use fewer machines." if _has_spare_machine(timeline, account) else "."),
     }
     costs = sorted(rules, key=lambda kind: -account.seconds[kind])
     for kind in costs:
         if account.part(kind) >= 0.05:
-            yield f"{account.part(kind):.0%} of the time: {KINDS[kind]}. {rules[kind]}"
+            yield f"{account.part(kind):.0%} of the time: {KINDS[kind]}. {rules[kind]}".format(noun=noun)
     yield from _tail(timeline, account)
-    done = sum(stage.count for stage in account.stages)
-    total_s = sum(stage.total_s for stage in account.stages)
-    if done and total_s / done < SHORT_S:
-        yield f"A task takes {total_s / done * 1_000:.1f} ms on average. Put more work into each."
+    tasks = list(_users_tasks(timeline))
+    if tasks and statistics.fmean(task.ended_s - task.began_s for task in tasks) < SHORT_S:
+        mean_s = sum(stage.total_s for stage in account.stages) / sum(stage.count for stage in account.stages)
+        yield f"A {noun} takes {mean_s * 1_000:.1f} ms on average. Put more work into each."
     yield from _slow_machines(timeline)
     if account.part("computing") > 0.85:
         yield (
-            f"{account.part('computing'):.0%} of the time was spent in tasks: only faster tasks or more machines "
+            f"{account.part('computing'):.0%} of the time was spent in {noun}s: only faster {noun}s or more machines "
             "would help."
         )
+
+
+def _has_spare_machine(timeline: Timeline, account: Account) -> bool:
+    """Return whether the other machines would have had room for all tasks at every moment."""
+    tasks = list(_users_tasks(timeline))
+    changes = sorted(pair for task in tasks for pair in ((task.began_s, task.cores), (task.ended_s, -task.cores)))
+    peak = max(itertools.accumulate(change for _, change in changes), default=0)
+    return not timeline.gaps and any(0 < peak <= account.slots - slots for _, slots, _ in account.machines)
 
 
 def _tail(timeline: Timeline, account: Account) -> Iterator[str]:
     """Yield a suggestion that names the last task, if most slots were idle at the end of the job."""
     empty = 0
     for column in reversed(account.columns):
-        if column["computing"] > sum(column.values()) / 2:
+        if column["computing"] + column["lost"] + column["stopped"] + column["outage"] > sum(column.values()) / 2:
             break
         empty += 1
-    if TAIL <= empty / COLUMNS < 0.9:
-        last = max((task for machine in timeline.machines for task in machine.tasks), key=lambda task: task.ended_s)
+    last = max(_users_tasks(timeline), key=lambda task: task.ended_s, default=None)
+    if TAIL <= empty / COLUMNS < 0.9 and last is not None:
+        what = f"task {last.task} ({last.name})" if timeline.noun == "task" else f"a call of {task_title(last.name)}"
         yield (
             f"In the last {empty / COLUMNS * account.span_s:.1f} s most slots were idle. The last to end was "
-            f"task {last.task} ({last.name}), which took {last.ended_s - last.began_s:.1f} s: start long tasks "
-            "first."
+            f"{what}, which took {_call_s(last):.1f} s: start long {timeline.noun}s first."
         )
 
 
@@ -234,7 +294,7 @@ def _slow_machines(timeline: Timeline) -> Iterator[str]:
     times: dict[str, dict[str, list[float]]] = {}
     for machine in timeline.machines:
         for task in machine.tasks:
-            times.setdefault(task.name, {}).setdefault(machine.client, []).append(task.ended_s - task.began_s)
+            times.setdefault(task_title(task.name), {}).setdefault(machine.client, []).append(_call_s(task))
     for name, by_client in times.items():
         for client, own in by_client.items():
             others = [taken for other, taken_there in by_client.items() if other != client for taken in taken_there]

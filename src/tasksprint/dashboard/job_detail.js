@@ -1,13 +1,14 @@
-// The details of an opened job: what it waits for, its stages, its searchable tasks and its filtered output.
+// The details of an opened job: what it waits for, its stages, its searchable calls or tasks and its filtered output.
 // The inputs are created once and never replaced, so that a refresh does not interrupt typing.
 
-import { bytes, colour, create, getJson, headline, number } from './shown.js'
+import { bytes, clockTime, colour, create, getJson, headline, number } from './shown.js'
 
 const SEARCH_DELAY_MS = 200
 const HEADING = '--- ' // The prefix of a heading in a job's log. A heading names the source of the lines below it.
 
 const titled = (title, className, ...content) => create('div', { className }, create('h3', {}, title), ...content)
 const label = (text) => create('span', { className: 'label', title: text }, text)
+const capitalized = (text) => text[0].toUpperCase() + text.slice(1)
 const dotted = (name) => create('span', { className: 'label', title: name }, create('span', { className: 'dot', 'data-c': colour(name) }), name)
 
 // `numeric` has the indexes of the columns that are aligned to the right.
@@ -16,7 +17,7 @@ function table(heads, rows, numeric) {
   return create('table', {}, create('thead', {}, cells('th', heads)), create('tbody', {}, ...rows.map((row) => cells('td', row))))
 }
 
-// --- Tasks ----------------------------------------------------------------------------------------------
+// --- Calls or tasks ----------------------------------------------------------------------------------------
 
 function errorCell(error) {
   const lines = error.trim().split('\n')
@@ -26,20 +27,20 @@ function errorCell(error) {
 
 function taskRow(row) {
   const state = create('span', { className: `task-${row.state}` }, row.state)
-  return [create('span', { title: `task ${row.task}` }, row.call || `task ${row.task}`), dotted(row.name), state, number(row.attempt), label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
+  return [create('span', { title: row.task ? `task ${row.task}` : null }, row.call || `task ${row.task}`), label(row.name), state, row.attempt ? number(row.attempt) : '', label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
 }
 
-function taskCount({ tasks, matching, all, unread }) {
-  if (!all) return 'No task has reached a connected machine.'
+function taskCount({ tasks, matching, all, at_s: at }) {
   const shown = tasks.length < matching ? `; the first ${number(tasks.length)} are shown` : ''
-  return `${number(matching)} of ${number(all)} attempts${shown}${unread ? `; ${number(unread)} machines are left out` : ''}`
+  return `${number(matching)} of ${number(all)} rows, as of ${clockTime(at)}${shown}`
 }
 
-function createTasks(id) {
-  const search = create('input', { type: 'search', placeholder: 'Search by number, name, state, host or error', 'aria-label': 'Search the tasks' })
-  const order = create('select', { 'aria-label': 'Order of the tasks' }, create('option', { value: '' }, 'Failed first'), create('option', { value: 'memory' }, 'Most memory first'))
-  const button = create('button', {}, 'Show the tasks')
+function createTasks(id, unit) {
+  const search = create('input', { type: 'search', placeholder: 'Search by number, name, state, host or error', 'aria-label': `Search the ${unit}` })
+  const order = create('select', { 'aria-label': `Order of the ${unit}` }, create('option', { value: '' }, 'Failed first'), create('option', { value: 'memory' }, 'Most memory first'))
+  const button = create('button', {}, `Show the ${unit}`)
   const count = create('span', { className: 'count', role: 'status' })
+  const gaps = create('p', { className: 'gaps' })
   const list = create('div', { className: 'list' })
   let timer = 0
   let latest = 0
@@ -49,13 +50,14 @@ function createTasks(id) {
     if (request !== latest) return // Ignore this response, because a newer search has started.
     button.textContent = 'Reload'
     count.textContent = data.error?.message ?? taskCount(data)
+    gaps.textContent = data.gaps?.length ? `This list is incomplete. ${data.gaps.join(' ')}` : ''
     const heads = ['number', 'name', 'state', 'attempt', 'host', 'peak memory', 'error']
     list.replaceChildren(data.tasks?.length ? table(heads, data.tasks.map(taskRow), [3, 5]) : '')
   }
   search.addEventListener('input', () => { clearTimeout(timer); timer = setTimeout(load, SEARCH_DELAY_MS) })
   order.addEventListener('change', load)
   button.addEventListener('click', load)
-  return titled('Tasks', 'whole tasks', create('div', { className: 'controls' }, search, order, button, count), list)
+  return titled(capitalized(unit), 'whole tasks', create('div', { className: 'controls' }, search, order, button, count), gaps, list)
 }
 
 // --- Output ---------------------------------------------------------------------------------------------
@@ -100,19 +102,20 @@ function createOutput(id) {
 // --- The summary, which is refreshed --------------------------------------------------------------------
 
 function summaryParts({ job, why, progress }) {
-  const stages = Object.entries(progress.stages).map(([name, [all, done, failed]]) => [dotted(name), number(all), number(done), number(failed)])
+  const isLive = ['running', 'finishing'].includes(job.state)
+  const stages = Object.entries(progress.stages).map(([name, [all, done, failed]]) => [(isLive ? dotted : label)(name), number(all), number(done), number(failed)])
   const running = (job.running ?? []).slice(0, 12).map((each) => [label(`${each.call || `task ${each.task}`} (${each.name})`), each.client.slice(0, 8), `${Math.round(100 * each.fraction)} %`])
   const parts = [titled('Status', '', create('p', {}, headline(why, job.job)))]
   if (stages.length) parts.push(titled('Stages', '', table(['name', progress.unit, 'done', 'failed'], stages, [1, 2, 3])))
-  if (running.length) parts.push(titled('Progress of running tasks', '', table(['task', 'client', 'progress'], running, [2])))
+  if (running.length) parts.push(titled(`Progress of running ${progress.unit}`, '', table([progress.unit.slice(0, -1), 'client', 'progress'], running, [2])))
   if (job.error) parts.push(titled('Error', 'whole', create('pre', {}, job.error)))
   return parts
 }
 
 // Fill `container` with the details of a job, and return a function that refreshes them.
-export function createDetail(id, container) {
+export function createDetail(id, container, unit) {
   const summary = create('div', { className: 'summary' }, 'Loading…')
-  container.append(summary, createTasks(id), createOutput(id))
+  container.append(summary, createTasks(id, unit), createOutput(id))
   return async () => {
     const parts = await getJson(`job/${encodeURIComponent(id)}`).then(summaryParts, (error) => [error.message])
     const selection = document.getSelection()

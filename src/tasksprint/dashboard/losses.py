@@ -1,24 +1,23 @@
-"""The tasks that were running on a machine when it died, and where they ran again.
+"""The tasks that were interrupted when a machine died or left, and where they ran again.
 
-Both come from the polls of the clients, because the cluster keeps no record of finished attempts. A task that began
-after the machine's last answer is therefore missing. One that ended in that second is listed, but never runs again.
+The leader names the tasks (`view.clients.losses`), and the clients that repeat them report those runs.
 """
 
 from __future__ import annotations
 
-import time
-from collections import deque
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from tasksprint.dashboard.wording import task_title
+
 KEPT_S = 600.0  # How long a dead machine is shown.
-DEATHS_MAX = 100
-SAME_START_S = 0.5  # Two polls may give starts that differ by this much for one run, because of the network's delay.
+CLOCK_ERROR_S = 1.0  # The leader knows only approximately when it has last heard from a client.
+
+Row = dict[str, Any]
 
 
 class RunningTask(NamedTuple):
-    """A running task as the page gets it, in a JSON array."""
+    """One slot of a running task as the page gets it, in a JSON array."""
 
     row: int
     began_s: float
@@ -28,45 +27,44 @@ class RunningTask(NamedTuple):
     call: str
 
 
-@dataclass(slots=True)
-class _Death:
+class SeenRun(NamedTuple):
+    """A run that a client has reported, with the local time up to which it is known to have lasted."""
+
     client: str
-    seen_s: float  # When the machine last answered.
-    tasks: list[RunningTask]
-    again: dict[RunningTask, tuple[str, float]] = field(default_factory=dict)  # The client and start of the next run.
+    until_s: float
 
 
 class Losses:
-    """The recent deaths of machines that the dashboard has seen."""
+    """The leader's recent losses, with what the dashboard has seen of their tasks."""
 
     def __init__(self) -> None:
-        self._deaths: deque[_Death] = deque(maxlen=DEATHS_MAX)
+        self._known: dict[tuple[str, int], Row] = {}
 
-    def add(self, client: str, seen_s: float, tasks: list[RunningTask]) -> None:
-        if seen_s:
-            self._deaths.append(_Death(client, seen_s, tasks))
+    def update(
+        self,
+        losses: Sequence[Row],
+        now_s: float,
+        last_running: Callable[[str], Sequence[RunningTask]],
+        runs: Mapping[tuple[int, int], SeenRun],
+    ) -> list[Row]:
+        """Return the losses for the page. `runs` has the (job, task) of what the clients have just reported."""
+        known, self._known = self._known, {}
+        for loss in losses:
+            if loss["silent_ms"] < KEPT_S * 1_000:
+                key = loss["client"], loss["session"]
+                row = self._known[key] = known.get(key) or _row(loss, now_s, last_running(loss["client"]))
+                for task in row["tasks"]:
+                    run = runs.get((task["job"], task["task"]))
+                    if run is not None and not task["again"] and run.until_s > row["at_s"] - CLOCK_ERROR_S:
+                        task["again"] = run.client
+        return list(self._known.values())
 
-    def forget(self, client: str) -> None:
-        self._deaths = deque((death for death in self._deaths if death.client != client), DEATHS_MAX)
 
-    def note_runs(self, client: str, runs: Iterable[tuple[int, int, float]]) -> None:
-        """Record what a live client has run since its last poll, as (job, task, start)."""
-        starts = {(job, task): began_s for job, task, began_s in runs} if self._deaths else {}
-        for death in self._deaths:
-            for task in [each for each in death.tasks if (each.job, each.task) in starts and each not in death.again]:
-                began_s = starts[task.job, task.task]
-                if client == death.client and abs(began_s - task.began_s) < SAME_START_S:
-                    death.tasks.remove(task)  # The client was only cut off, and has kept the task running.
-                else:
-                    death.again[task] = client, round(began_s, 3)
-
-    def rows(self) -> list[dict[str, Any]]:
-        return [
-            {
-                "client": death.client,
-                "seen_s": death.seen_s,
-                "tasks": [{**task._asdict(), "again": death.again.get(task)} for task in death.tasks],
-            }
-            for death in self._deaths
-            if death.seen_s > time.time() - KEPT_S
-        ]
+def _row(loss: Row, now_s: float, seen: Sequence[RunningTask]) -> Row:
+    """`bars` has the timeline's row and the start for each slot in which a task was seen running."""
+    tasks = []
+    for task in loss["tasks"]:
+        bars = [(each.row, each.began_s) for each in seen if (each.job, each.task) == (task["job"], task["task"])]
+        is_certain = loss["is_certain"] or bool(bars)
+        tasks.append({**task, "name": task_title(task["name"]), "bars": bars, "is_certain": is_certain, "again": ""})
+    return {"client": loss["client"], "at_s": round(now_s - loss["silent_ms"] / 1_000, 3), "tasks": tasks}

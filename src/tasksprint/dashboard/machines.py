@@ -16,11 +16,12 @@ from itertools import chain
 from typing import Any
 
 from tasksprint.api.status import CLIENT_ANSWER_S, activity_fields, poll_client_activity
-from tasksprint.basics.names import TASK_TITLES, host_of, plain
+from tasksprint.basics.names import host_of, plain
 from tasksprint.client.logs import recent_activity
-from tasksprint.dashboard.losses import KEPT_S, Losses, RunningTask
+from tasksprint.dashboard.losses import KEPT_S, Losses, RunningTask, SeenRun
+from tasksprint.dashboard.wording import task_title
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_logs import ClientLogReader
+from tasksprint.submitter.job_logs import ClientLogReader, UnknownToClient
 from tasksprint.transport import Identity
 from tasksprint.wire.fetch_messages import LogKind
 
@@ -33,6 +34,7 @@ SPANS_MAX = 5_000
 DEPARTED_SHOWN = 20
 
 State = dict[str, Any]
+Lane = tuple[int, int]  # A node's number, and which of the node's slots is meant.
 
 
 @dataclass(slots=True)
@@ -42,62 +44,68 @@ class MachineActivity:
     address: str
     slots: int
     name: str = ""  # The machine's host name, once it has answered.
-    incarnation: int = 0  # The client's session. Another one shows that the client has died in between.
+    incarnation: int = 0  # The client's session.
+    last_running: list[RunningTask] = field(default_factory=list)  # What its previous session was last seen to run.
     is_alive: bool = True
     polled_ms: int = 0  # The time of the last poll, by the polled machine's clock.
     clock_offset_s: float = 0.0  # How far the machine's clock is behind the local clock.
     polled_s: float = 0.0  # The time of the last poll by the local clock.
-    # The rows of the timeline. There are as many rows as the largest number of tasks that have run at the same time.
+    # The rows of the timeline. There are as many rows as the largest number of slots that were in use at once.
     rows: list[deque[recent_activity.Span]] = field(default_factory=list)
-    # For each node, the index of the row that has the node's latest task.
-    row_of: dict[int, int] = field(default_factory=dict)
-    # For each node that is running a task, the index of the row that is reserved for that task.
-    reserved_rows: dict[int, int] = field(default_factory=dict)
+    # For each lane, the index of the row that has its latest task.
+    row_of: dict[Lane, int] = field(default_factory=dict)
+    # For each lane that is running a task, the index of the row that is reserved for that task.
+    reserved_rows: dict[Lane, int] = field(default_factory=dict)
     fetches: deque[recent_activity.Span] = field(default_factory=deque)
     running: list[recent_activity.Running] = field(default_factory=list)
-    busy_s: float = 0.0  # The total busy time of all nodes, as of the last poll.
+    busy_s: float = 0.0  # The total busy time of all slots, as of the last poll.
     # Samples of (time, fraction of slots that were busy).
     share: deque[tuple[float, float]] = field(default_factory=deque)
 
     def record(self, answer: recent_activity.Answer, now_s: float) -> None:
         """Add the result of a poll that arrived at local time `now_s`."""
         self.clock_offset_s, self.polled_s = now_s - answer.now_s, now_s
-        busy_s = answer.busy_s + sum(answer.now_s - each.began_s for each in answer.running)
-        if self.share and self.slots:
+        busy_s = answer.busy_s + sum((answer.now_s - each.began_s) * each.cores for each in answer.running)
+        if self.share and self.slots and answer.started_s < self.polled_ms / 1_000:
             passed_s = now_s - self.share[-1][0]
             part = (busy_s - self.busy_s) / (passed_s * self.slots) if passed_s > 0 else 0.0
             self.share.append((now_s, min(1.0, max(0.0, part))))
         else:
-            self.share.append((now_s, len(answer.running) / self.slots if self.slots else 0.0))
+            self.share.append((now_s, min(1.0, sum(each.cores for each in answer.running) / (self.slots or 1))))
         self.busy_s, self.running = busy_s, answer.running
         self.name = plain(answer.load.name) if answer.load is not None else self.name
         self.polled_ms = int(answer.now_s * 1_000)
         _add(self.fetches, answer.nodes.pop(0, []))
-        spans = [(span.began_s, node, [span]) for node, some in answer.nodes.items() for span in some]
-        spans += [(each.began_s, each.node, []) for each in answer.running]
+        ended_spans = ((node, span) for node, some in answer.nodes.items() for span in some)
+        spans = [(span.began_s, lane, [span]) for node, span in ended_spans for lane in self._lanes(node, span.cores)]
+        spans += [(each.began_s, lane, []) for each in answer.running for lane in self._lanes(each.node, each.cores)]
         self.reserved_rows = {}
-        for began_s, node, ended in sorted(spans, key=lambda each: each[:2]):
-            row = self._place(node, began_s)
+        for began_s, lane, ended in sorted(spans, key=lambda each: each[:2]):
+            row = self._place(lane, began_s)
             if ended:
                 _add(self.rows[row], ended)
             else:
-                self.reserved_rows[node] = row  # The row is reserved until this task ends.
+                self.reserved_rows[lane] = row  # The row is reserved until this task ends.
         self._forget(answer.now_s - WINDOW_S, now_s)
 
-    def _place(self, node: int, began_s: float) -> int:
-        """Return the row for a node's next task, preferring the row of its previous task.
+    def _lanes(self, node: int, cores: int) -> list[Lane]:
+        """A task is drawn once for each of its slots, and once if it has none."""
+        return [(node, slot) for slot in range(min(cores, self.slots) or 1)]
+
+    def _place(self, lane: Lane, began_s: float) -> int:
+        """Return the row for a lane's next task, preferring the row of its previous task.
 
         Rows are not tied to nodes, because a machine that runs several jobs may have more nodes than slots.
         """
-        others = {row for other, row in self.reserved_rows.items() if other != node}
-        last = self.row_of.get(node, 0)
+        others = {row for other, row in self.reserved_rows.items() if other != lane}
+        last = self.row_of.get(lane, 0)
         for row in chain([last], range(len(self.rows))):
             if row < len(self.rows) and row not in others and _is_free(self.rows[row], began_s):
                 break
         else:
             row = len(self.rows)
             self.rows.append(deque())
-        self.row_of[node] = row
+        self.row_of[lane] = row
         return row
 
     def _forget(self, before_s: float, now_s: float) -> None:
@@ -111,10 +119,11 @@ class MachineActivity:
         """Return the tasks that were running when the machine last answered."""
         return [
             RunningTask(
-                self.reserved_rows[each.node], round(each.began_s + self.clock_offset_s, 3),
+                self.reserved_rows[lane], round(each.began_s + self.clock_offset_s, 3),
                 _title(each, internal_jobs), each.job, each.task, each.call,
             )
             for each in self.running
+            for lane in self._lanes(each.node, each.cores)
         ]  # fmt: skip
 
     def activity_since(self, since_s: float, internal_jobs: Collection[int] = ()) -> State:
@@ -137,7 +146,7 @@ def _title(task: recent_activity.Span | recent_activity.Running, internal_jobs: 
     TaskSprint's internal tasks are drawn too, because they occupy slots. Their label is a readable description instead
     of their name.
     """
-    return "input files" if task.job in internal_jobs else TASK_TITLES.get(task.name, task.name)
+    return "input files" if task.job in internal_jobs else task_title(task.name)
 
 
 def _is_free(spans: deque[recent_activity.Span], began_s: float) -> bool:
@@ -176,7 +185,8 @@ class ActivityMonitor:
         self._identity = identity
         self._reader: ClientLogReader | None = None
         self.by_client: dict[str, MachineActivity] = {}
-        self.losses = Losses()
+        self._losses = Losses()
+        self._runs: dict[tuple[int, int], SeenRun] = {}  # What the latest poll has reported, by (job, task).
         self.internal_jobs: Collection[int] = ()  # The numbers of the jobs that only copy input files.
 
     async def poll(self, clients: list[State]) -> None:
@@ -185,39 +195,48 @@ class ActivityMonitor:
         sessions = {row["client"]: row.get("incarnation", 0) for row in clients}
         for client, machine in list(self.by_client.items()):
             if machine.is_alive and sessions.get(client) != machine.incarnation:
-                self.losses.add(client, machine.polled_s, machine.running_tasks(self.internal_jobs))
-                machine.is_alive, machine.running = False, []
+                machine.is_alive, machine.last_running = False, machine.running_tasks(self.internal_jobs)
             if client not in sessions and machine.polled_s < time.time() - KEPT_S:
                 del self.by_client[client]
         for row in clients:
             machine = self.by_client.setdefault(row["client"], MachineActivity(row["address"], row["slots"]))
+            machine.slots = row["slots"]
             machine.address, machine.incarnation, machine.is_alive = row["address"], sessions[row["client"]], True
 
         def record(row: State, activity: recent_activity.Answer | None) -> None:
             machine = self.by_client[row["client"]]
             row.update(activity_fields(row, activity))
+            row["share"] = None  # It is unknown for a machine that does not answer, which may have died.
             if activity is not None:
                 machine.record(activity, time.time())
                 self._note_runs(row["client"], activity)
+                row["share"] = machine.share[-1][1]
 
+        self._runs = {}
         await poll_client_activity(reader, clients, record, lambda row: self.by_client[row["client"]].polled_ms)
-        for row in clients:
-            machine = self.by_client[row["client"]]
-            row["share"] = machine.share[-1][1] if machine.share else 0.0
 
     def _note_runs(self, client: str, activity: recent_activity.Answer) -> None:
         offset_s = self.by_client[client].clock_offset_s
-        tasks: list[recent_activity.Span | recent_activity.Running] = [*activity.running]
-        tasks += chain(*activity.nodes.values())
-        self.losses.note_runs(client, ((each.job, each.task, each.began_s + offset_s) for each in tasks))
+        for span in chain(*activity.nodes.values()):
+            self._runs[span.job, span.task] = SeenRun(client, span.ended_s + offset_s)
+        for each in activity.running:
+            self._runs[each.job, each.task] = SeenRun(client, activity.now_s + offset_s)
+
+    def losses(self, rows: list[State]) -> list[State]:
+        """Return the leader's list of losses as the page needs it. That list must be newer than the latest poll."""
+
+        def last_running(client: str) -> list[RunningTask]:
+            machine = self.by_client.get(client)
+            return [] if machine is None else machine.last_running
+
+        return self._losses.update(rows, time.time(), last_running, self._runs)
 
     def departed(self, rows: list[State]) -> list[State]:
         """Return the rows of the departed clients that stay on the timeline, with their names and when they left."""
         shown, now_s = [], time.time()
         for row in sorted(rows, key=lambda row: row["silent_ms"]):
             machine, silent_s = self.by_client.get(row["client"]), row["silent_ms"] / 1_000
-            if row.get("drained"):  # It has lost nothing, so it stays only while the timeline shows its tasks.
-                self.losses.forget(row["client"])
+            # A drained client has lost nothing, so it stays only while the timeline shows its tasks.
             if silent_s < (WINDOW_S * (machine is not None) if row.get("drained") else KEPT_S):
                 name = (machine is not None and machine.name) or host_of(row.get("address", ""))
                 shown.append({"drained": False, "slots": 1, **row, "name": name, "at_s": round(now_s - silent_s, 1)})
@@ -234,26 +253,28 @@ class ActivityMonitor:
         }
         return {"now_s": time.time(), "machines": machines}
 
-    async def logs(self, job_id: str, what: LogKind, limit: int) -> tuple[dict[str, bytes], list[str]]:
+    async def logs(self, job_id: str, what: LogKind, limit: int) -> tuple[dict[str, bytes | None], list[str]]:
         """Read one of the job's logs from at most `limit` clients. `what` selects the log, as in `wire.GetLog`.
 
         Return the logs by client id, and a list of the error messages of clients whose request failed. A client that
-        does not reply in time has an empty log and no error message.
+        fails or does not reply in time has None.
         """
         reader = self._reader
         refusals: list[str] = []
         if reader is None:
             return {}, []
 
-        async def read_log(machine: MachineActivity) -> bytes:
+        async def read_log(machine: MachineActivity) -> bytes | None:
             try:
                 async with asyncio.timeout(CLIENT_ANSWER_S):
                     return await reader.read(machine.address, job_id, what)
+            except UnknownToClient:
+                return b""
             except ClusterError as error:
                 refusals.append(str(error))
             except TimeoutError:
                 pass
-            return b""
+            return None
 
         machines = dict([(client, machine) for client, machine in self.by_client.items() if machine.is_alive][:limit])
         texts = await asyncio.gather(*map(read_log, machines.values()))

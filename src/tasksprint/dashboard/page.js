@@ -1,7 +1,7 @@
 import { showAllocations } from './allocations.js'
 import { createDetail } from './job_detail.js'
-import { byId, colour, create, duration, getJson, headline, number } from './shown.js'
-import { addActivity, pause, showMachines, start, timelineQuery } from './timeline.js'
+import { byId, clockTime, colour, create, duration, getJson, headline, number } from './shown.js'
+import { addActivity, pause, showLegend, showMachines, start, timelineQuery } from './timeline.js'
 
 const REFRESH_MS = 1000
 const SLOW_RESPONSE_MS = 5000
@@ -9,12 +9,21 @@ const JOBS_SHOWN = 12
 const LIVE = new Set(['running', 'finishing'])
 const jobs = new Map() // Job id → the job's elements and display state.
 let showsAll = false
+let shownAt = 0 // When the figures on the page were read from the cluster.
 let timer = 0
 let isRefreshing = false
 
-function showError(text) {
+// Without an answer, the page keeps its lists but marks them as old, and drops the figures that describe the present.
+function showError(error, hasEnded = false) {
+  const isOld = Boolean(error && shownAt && !hasEnded)
+  const text = isOld ? `${error.replace(/([^.?])$/, '$1.')} This page shows the state of ${clockTime(shownAt)}.` : error
   byId('trouble').hidden = !text
+  byId('trouble').classList.toggle('ended', hasEnded)
+  document.body.classList.toggle('old', isOld)
   if (byId('trouble').textContent !== text) byId('trouble').textContent = text
+  if (!error) return
+  for (const total of document.querySelectorAll('#totals dd')) total.textContent = '–'
+  for (const figure of document.querySelectorAll('.job.live :is(.active, .ended, .left), .machine:not(.gone) .share')) figure.textContent = ''
 }
 
 // --- Jobs -----------------------------------------------------------------------------------------------
@@ -27,7 +36,7 @@ function createJob(id) {
   job.tasks = create('span', { className: 'number' })
   job.active = create('span', { className: 'number active' })
   job.rate = create('span', { className: 'number ended' })
-  job.left = create('span', { className: 'number' })
+  job.left = create('span', { className: 'number left' })
   job.stalled = create('span', { className: 'stalled', hidden: true })
   job.button = create('button', { 'aria-expanded': 'false' }, job.name, job.owner, job.bar, job.tasks, job.active, job.rate, job.left, job.stalled)
   job.detail = create('div', { className: 'detail', hidden: true })
@@ -36,41 +45,44 @@ function createJob(id) {
     job.isOpen = !job.isOpen
     job.detail.hidden = !job.isOpen
     job.button.setAttribute('aria-expanded', String(job.isOpen))
-    job.refreshDetail ??= createDetail(id, job.detail)
+    job.refreshDetail ??= createDetail(id, job.detail, job.unit)
     if (job.isOpen) job.refreshDetail()
   })
   jobs.set(id, job)
   return job
 }
 
-function barSegment(name, done, failed, all, whole) {
+function barSegment(name, [all, done, failed], whole, isLive) {
   const good = create('i')
   const bad = create('i', { className: 'bad' })
   good.style.width = `${(100 * done) / (all || 1)}%`
   bad.style.width = `${(100 * failed) / (all || 1)}%`
-  const segment = create('span', { title: `${name || 'tasks'}: ${number(done)} of ${number(all)}${failed ? `, ${number(failed)} failed` : ''}` }, good, bad)
+  const segment = create('span', { title: `${name ? `${name}: ` : ''}${number(done)} of ${number(all)}${failed ? `, ${number(failed)} failed` : ''}` }, good, bad)
   segment.style.flexGrow = String(all / (whole || 1))
-  if (name) good.style.setProperty('--c', `var(--c${colour(name)})`)
+  if (name && isLive) good.style.setProperty('--c', `var(--c${colour(name)})`)
   return segment
 }
 
 function showJob(row) {
   const job = jobs.get(row.job) ?? createJob(row.job)
   const isLive = LIVE.has(row.state)
-  const { unit, total, done, failed, has_more: hasMore, rate, queued } = row.progress
+  const { unit, total, done, failed, cancelled, has_more: hasMore, rate, queued } = row.progress
   const stages = Object.entries(row.progress.stages)
-  job.item.className = `job state-${row.state}`
+  job.unit = unit
+  job.item.className = `job${isLive ? ' live' : ''}${row.past_s ? ' past' : ''}`
   job.name.textContent = row.name
-  job.name.dataset.state = isLive ? '' : row.state
   job.name.append(create('small', {}, row.job.slice(0, 8)))
   job.owner.textContent = row.owner ?? ''
-  job.active.textContent = row.waits_for_caller ? 'waiting for its caller' : isLive ? `${number(row.tasks_running)} running, ${number(queued)} queued` : ''
+  if (isLive) job.active.textContent = row.waits_for_caller ? 'waiting for its script' : `${number(row.tasks_running)} running, ${number(queued)} queued`
+  else job.active.replaceChildren(create('span', { className: 'outcome', 'data-outcome': row.outcome }, row.outcome))
   job.bar.classList.toggle('open', hasMore)
   job.bar.replaceChildren(...(stages.length
-    ? stages.map(([name, counts]) => barSegment(name, counts[1], counts[2], counts[0], total))
-    : [barSegment('', done, failed, total, total)]))
-  job.tasks.replaceChildren(create('b', {}, number(done)), ` of ${hasMore ? 'at least ' : ''}${number(total)} ${unit}${failed ? `, ${number(failed)} failed` : ''}`)
-  job.rate.textContent = isLive && rate ? `${number(rate)} per second` : ''
+    ? stages.map(([name, counts]) => barSegment(name, counts, total, isLive))
+    : [barSegment('', [total, done, failed], total, isLive)]))
+  const unfinished = isLive || unit !== 'calls' ? 0 : total - done - failed - cancelled
+  const others = Object.entries({ failed, 'never ran': cancelled, unfinished }).filter(([, count]) => count > 0)
+  job.tasks.replaceChildren(create('b', {}, number(done)), ` of ${hasMore ? 'at least ' : ''}${number(total)} ${unit}`, ...others.map(([what, count]) => `, ${number(count)} ${what}`))
+  job.rate.textContent = row.past_s ? `past, as of ${clockTime(row.past_s)}` : isLive && rate ? `${number(rate)} per second` : ''
   job.left.textContent = isLive ? (row.left_s === null ? '' : `${duration(row.left_s)} left`) : duration((row.age_ms ?? 0) / 1000)
   const why = row.failure || row.why || ''
   job.stalled.hidden = !why
@@ -125,11 +137,16 @@ function showCoordinators({ coordinators, leads }) {
 // --- The whole page -------------------------------------------------------------------------------------
 
 function show(state) {
-  showError(state.trouble)
-  if (!state.cluster) return
+  shownAt = state.at_s ?? 0
+  byId('program').textContent = state.program ?? ''
+  if (state.cluster || state.program) showState({ cluster: { clients: [] }, departed: [], losses: [], coordinators: [], leads: [], ...state })
+  showError(state.trouble, Boolean(state.has_ended))
+}
+
+function showState(state) {
   const live = showJobs(state.jobs, state.jobs_in_all)
   const rows = state.cluster.clients
-  const slots = rows.reduce((sum, row) => sum + row.slots, 0)
+  const slots = rows.reduce((sum, row) => sum + (row.share === null ? 0 : row.slots), 0) // A silent machine may be dead.
   const busy = rows.reduce((sum, row) => sum + row.slots * (row.share ?? 0), 0)
   byId('total-jobs').textContent = number(live.length)
   byId('total-rate').textContent = number(live.reduce((sum, job) => sum + job.progress.rate, 0))
@@ -138,7 +155,7 @@ function show(state) {
   byId('total-leader').textContent = state.coordinators.find(({ said }) => said?.leading)?.said.id ?? 'none'
   showActors(state)
   showAllocations(state.cluster.autoscaler)
-  showMachines(rows, state.departed, state.losses)
+  showMachines(state)
   showCoordinators(state)
 }
 
@@ -152,7 +169,8 @@ async function refresh() {
     show(state)
     const machines = timelineQuery()
     if (machines) addActivity(await getJson(`timeline?machines=${machines}`))
-    if (!state.trouble) await Promise.all([...jobs.values()].filter((job) => job.isOpen && job.item.isConnected).slice(0, 4).map((job) => job.refreshDetail()))
+    showLegend()
+    if (!state.trouble || state.has_ended) await Promise.all([...jobs.values()].filter((job) => job.isOpen && job.item.isConnected).slice(0, 4).map((job) => job.refreshDetail()))
   } catch (error) {
     showError(`The dashboard does not answer (${error.message}). Is it still running?`)
   }

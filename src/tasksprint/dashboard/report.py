@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from html import escape
 from string import Template
 
+from tasksprint.basics.units import counted
 from tasksprint.dashboard.accounting import COLUMNS, KINDS, Account, account_of
 from tasksprint.dashboard.timeline import Timeline
+from tasksprint.dashboard.wording import outcome_of
+from tasksprint.wire.job_progress import JobProgress
 
+# Only failures are red.
 COLOURS = {
-    "computing": "#2f9e78", "lost": "#c2392f", "starting": "#d7a13a", "transfer": "#3d7be0", "inputs": "#8db4f0",
-    "deciding": "#b05cc6", "coordination": "#d1526b", "nothing": "#cfd6dd",
+    "computing": "#2f9e78", "lost": "#c2392f", "stopped": "#8a7a2f", "leftover": "#8795a6", "starting": "#d7b53a",
+    "transfer": "#3d7be0", "inputs": "#8db4f0", "outage": "#3f4a57", "deciding": "#9a5fd6", "coordination": "#2aa3b8",
+    "nothing": "#cfd6dd",
 }  # fmt: skip
 HEIGHT = 130
 NUMBER = re.compile(r"[\d,.]+(%| \w+)?")
-ROWS = 40  # The maximum number of rows in the report's tables of tasks and of machines.
+ROWS = 40  # The maximum number of rows in the report's tables.
 
 PAGE = Template("""<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
@@ -39,17 +45,18 @@ table { border-collapse: collapse; width: 100%; } th { text-align: left; font-we
 td, th { padding: .2rem .9rem .2rem 0; border-bottom: 1px solid var(--line); } .number { text-align: right; }
 .dot { display: inline-block; width: .75em; height: .75em; border-radius: 3px; margin-right: .5em; }
 svg { display: block; width: 100%; height: ${height}px; border-radius: 6px; }
+.bad { color: #d9483d; font-weight: 600; } #failures td { overflow-wrap: anywhere; }
 .axis { display: flex; justify-content: space-between; font-size: .8rem; }
 </style>
 <h1>$name</h1>
-<p class="soft">job $job, $when: $tasks tasks in $span on $slots slots of $machines machines</p>
-<section><div class="big">$part</div><p>of all slot time was spent on successful tasks.</p>
+<p class="soft">job $job, $when: $tasks in $span on $slots of $machines</p>
+$notices
+<section><div class="big">$part</div><p>of all slot time was spent on successful ${noun}s.</p>
 <div class="bar">$bar</div>$kinds</section>
-<section><h2>What would help most</h2>$advice</section>
+$failures<section><h2>What would help most</h2>$advice</section>
 <section><h2>Over time</h2>$picture<div class="axis soft"><span>0</span><span>$span</span></div></section>
-<section><h2>Tasks</h2>$stages</section>
+<section><h2>$title</h2>$stages</section>
 <section><h2>Machines</h2>$by_machine</section>
-<p class="soft">$missing</p>
 </html>
 """)
 
@@ -57,24 +64,29 @@ svg { display: block; width: 100%; height: ${height}px; border-radius: 6px; }
 def page(timeline: Timeline) -> str:
     """Return the report as an HTML document."""
     account = account_of(timeline)
+    noun, longest = timeline.noun, "longest task" if timeline.noun == "task" else "number for replay"
+    progress = JobProgress.of_job(timeline.status) if "calls" in timeline.status else None
     advice = "".join(f"<li>{escape(sentence)}" for sentence in account.advice)
     return PAGE.substitute(
         name=escape(timeline.name or "job"),
         job=escape(timeline.job),
         when=time.strftime("%Y-%m-%d %H:%M", time.localtime(timeline.span_s[0])),
-        tasks=f"{sum(stage.count for stage in account.stages):,}",
+        tasks=progress or counted(sum(stage.count for stage in account.stages), noun),
+        noun=noun,
+        title=f"{noun.capitalize()}s",
+        notices="".join(_notices(timeline)),
+        failures=_failures(timeline, account),
         span=span(account.span_s),
-        slots=f"{account.slots:,}",
-        machines=f"{len(account.machines):,}",
+        slots=counted(account.slots, "slot"),
+        machines=counted(len(account.machines), "machine"),
         part=f"{account.part('computing'):.0%}",
         height=HEIGHT,
-        bar="".join(_bar(account)),
-        kinds=table(["", "share", "slot time"], _kinds(account)),
+        bar="".join(_bar(account, noun)),
+        kinds=table(["", "share", "slot time"], _kinds(account, noun)),
         advice=f"<ol>{advice}</ol>" if advice else "<p>Nothing stands out.</p>",
         picture=_picture(account),
-        stages=table(["task", "count", "total", "median", "longest", "longest task"], _stages(account)),
+        stages=table(["name", f"{noun}s run", "failed", "total", "median", "longest", longest], _stages(account)),
         by_machine=table(["client", "address", "slots", "computing"], _machines(account)),
-        missing=escape("; ".join(timeline.gaps)),
     )
 
 
@@ -98,24 +110,55 @@ def table(heads: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     return f"<table>{cells('th', heads)}{''.join(cells('td', line) for line in lines)}</table>"
 
 
-def _bar(account: Account) -> Iterator[str]:
+def _notices(timeline: Timeline) -> Iterator[str]:
+    """Yield what the reader must know before any figure: how the job has ended, and what the report lacks."""
+    word, reason = outcome_of(timeline.status) if timeline.status else ("done", "")
+    if not word:
+        yield "<p>The job was still running, so this report covers only what had ended.</p>"
+    elif word != "done":
+        yield f'<p class="bad">{escape(word.capitalize())}. {escape(reason)}</p>'
+    if timeline.gaps:
+        yield f"<p>This report is incomplete: {escape('; '.join(timeline.gaps))}. The shares are those of the rest.</p>"
+
+
+def _failures(timeline: Timeline, account: Account) -> str:
+    """Return the section about failures, in which calls with the same error share a row."""
+    has_counts = "calls" in timeline.status
+    count = JobProgress.of_job(timeline.status).failed if has_counts else sum(each.failed for each in account.stages)
+    if not count:
+        return ""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for failure in timeline.failures:
+        groups.setdefault((failure["name"], failure["error"].partition("\n")[0]), []).append(failure["call"])
+    classes = Counter(error.partition(":")[0] for _, error in groups)
+    shown = sorted(groups, key=lambda key: classes[key[1].partition(":")[0]])[:ROWS]  # Rare errors come first.
+    rows = [[f"{len(groups[key]):,}", escape(groups[key][0]), *map(escape, key)] for key in shown]
+    listed = table(["calls", "the first", "name", "error"], rows) if rows else ""
+    unlisted = timeline.status.get("calls", {}).get("failures", count) - sum(len(groups[key]) for key in shown)
+    rest = f'<p class="soft">{counted(unlisted, "error")} not shown here.</p>' if unlisted > 0 else ""
+    title = f"{counted(count, timeline.noun if has_counts else 'attempt')} failed"
+    return f'<section id="failures"><h2 class="bad">{title}</h2>{listed}{rest}</section>\n'
+
+
+def _bar(account: Account, noun: str) -> Iterator[str]:
     for kind, colour in COLOURS.items():
         part = account.part(kind)
         if part > 0.001:
-            yield f'<i style="background:{colour};width:{part:.3%}" title="{escape(KINDS[kind])}: {part:.1%}"></i>'
+            title = f"{KINDS[kind].format(noun=noun)}: {part:.1%}"
+            yield f'<i style="background:{colour};width:{part:.3%}" title="{title}"></i>'
 
 
-def _kinds(account: Account) -> Iterator[list[str]]:
+def _kinds(account: Account, noun: str) -> Iterator[list[str]]:
     for kind, colour in COLOURS.items():
         if account.seconds[kind] > 0:
             dot = f'<span class="dot" style="background:{colour}"></span>'
-            yield [f"{dot}{escape(KINDS[kind])}", f"{account.part(kind):.1%}", span(account.seconds[kind])]
+            yield [dot + KINDS[kind].format(noun=noun), f"{account.part(kind):.1%}", span(account.seconds[kind])]
 
 
 def _stages(account: Account) -> Iterator[list[str]]:
     for stage in account.stages[:ROWS]:
         times = [span(seconds) for seconds in (stage.total_s, stage.median_s, stage.longest_s)]
-        yield [escape(stage.name), f"{stage.count:,}", *times, f"task {stage.longest}"]
+        yield [escape(stage.name), f"{stage.count:,}", f"{stage.failed:,}", *times, str(stage.longest)]
 
 
 def _machines(account: Account) -> Iterator[list[str]]:

@@ -39,10 +39,25 @@ export function bytes(value) {
   return `${value < 10 && unit ? value.toFixed(1) : Math.round(value)} ${units[unit]}`
 }
 
-// Each task name has one colour throughout the page. The eight colours are assigned in order of appearance, then reused.
+export const clockTime = (moment) => new Date(moment * 1000).toLocaleTimeString()
+
+// Each name on the page has one colour, which no other name has. The names that find none free share OTHER.
+export const OTHER = 'other'
+const COLOURS = [0, 1, 2, 3, 4, 5, 6, 7]
 const colours = new Map()
+let used = new Set()
+
 export function colour(name) {
-  if (!colours.has(name)) colours.set(name, colours.size % 8)
-  return colours.get(name)
+  used.add(name)
+  const free = name && !colours.has(name) ? COLOURS.find((each) => ![...colours.values()].includes(each)) : undefined
+  if (free !== undefined) colours.set(name, free)
+  return colours.get(name) ?? OTHER
 }
-export const kinds = () => [...colours.keys()]
+
+// Return the legend as [colour, text]. A name that has not been shown since the last call gives up its colour.
+export function takeLegend() {
+  const hasOthers = [...used].some((name) => !colours.has(name))
+  for (const name of colours.keys()) if (!used.has(name)) colours.delete(name)
+  used = new Set()
+  return [...[...colours].map(([name, index]) => [index, name]), ...(hasOthers ? [[OTHER, 'others']] : [])]
+}

@@ -21,7 +21,7 @@ from starlette.responses import FileResponse, JSONResponse, PlainTextResponse, R
 from starlette.routing import Route
 
 from tasksprint.basics.names import is_id
-from tasksprint.dashboard.watch import ClusterWatcher, State
+from tasksprint.dashboard.watch import State, Watcher
 from tasksprint.submitter.errors import ClusterError
 
 MACHINES_MAX = 100  # The maximum number of machines whose activity one request to /timeline can ask for.
@@ -40,7 +40,7 @@ JOB_LABELS = ("job_id", "name")  # Prometheus reserves the label `job` for itsel
 FILES = ("page.css", "page.js", "allocations.js", "job_detail.js", "shown.js", "timeline.js", "icon.svg")
 
 
-def site(watch: ClusterWatcher, hosts: Collection[str]) -> Starlette:
+def site(watch: Watcher, hosts: Collection[str]) -> Starlette:
     """Return the web app. It accepts only requests whose Host header is in `hosts`, to prevent DNS rebinding."""
 
     async def state(request: Request) -> Response:
@@ -145,7 +145,7 @@ class Metrics:
         for name, meaning, value in (
             ("clients", "Clients that are alive", len(clients)),
             ("slots", "Total slots of all clients", _sum(clients, "slots")),
-            ("slots_busy", "Slots that are running a task", sum(row["slots"] * row["share"] for row in clients)),
+            ("slots_busy", "Slots that are running a task", sum(row["slots"] * (row["share"] or 0) for row in clients)),
             ("tasks_ready", "Tasks that are running or ready to run on clients", _sum(clients, "ready")),
             ("tasks_unfinished", "Tasks that have not ended", _sum(jobs, "tasks_running") + _sum(jobs, "tasks_queued")),
             ("jobs", "Jobs that have not ended", len(jobs)),

@@ -1,6 +1,6 @@
 // The live timeline of each machine: one row per slot, with fetches below. Idle time is left blank.
 
-import { byId, bytes, colour, create, duration, kinds, number } from './shown.js'
+import { OTHER, byId, bytes, clockTime, colour, create, duration, number, takeLegend } from './shown.js'
 
 const ROW_PX = 9
 const GAP_PX = 2
@@ -9,10 +9,12 @@ const STRIP_PX = 18
 const FRAME_MS = 66
 const DELAY_S = 1.6 // The timeline is drawn this many seconds in the past, so that its data has already arrived.
 const EXPANDED_MAX = 12 // With at most this many machines, all are expanded by default.
-const LOST_LISTED = 4
+const FAILED_PX = 2 // The least height of the red part of a bar in which only some calls have failed.
+const LOST_LISTED = 8
 const SILENT_S = 2.5 // A running task is drawn for at most this long after its machine's last answer.
 const machines = new Map() // Client id → the machine's data and elements.
 const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
+let units = new Map() // Job number → 'calls' or 'tasks'.
 let clock = 0 // The server's clock minus the browser's clock, in seconds.
 let frozen = null // The time at which the timeline is paused, or null.
 let palette = null
@@ -51,7 +53,6 @@ function meter(name, part, text, limits = { low: 0.85, high: 0.95, optimum: 0 })
   return create('span', { title: `${name}: ${text}` }, `${name} ${Math.round(100 * part)} %`, shown)
 }
 
-const clockTime = (moment) => new Date(moment * 1000).toLocaleTimeString()
 const taskTitle = (name, task, call) => `${call || `task ${task}`} (${name})`
 
 function listed(client, name, slots, gone) {
@@ -59,6 +60,7 @@ function listed(client, name, slots, gone) {
   if (!machine.item.isConnected) byId('machines').append(machine.item)
   Object.assign(machine, { slots, gone })
   machine.button.textContent = `${name} · ${client.slice(0, 6)}`
+  machine.item.classList.toggle('gone', Boolean(gone))
   machine.item.classList.toggle('dead', Boolean(gone && !gone.drained))
   return machine
 }
@@ -67,25 +69,27 @@ function listed(client, name, slots, gone) {
 function showLosses(losses) {
   for (const machine of machines.values()) {
     machine.losses = losses.filter((loss) => loss.client === machine.client)
-    machine.again = losses.flatMap((loss) => loss.tasks).filter((task) => task.again?.[0] === machine.client)
+    machine.again = losses.flatMap((loss) => loss.tasks).filter((task) => task.again === machine.client)
     const tasks = machine.losses.flatMap((loss) => loss.tasks)
-    const lines = tasks.slice(0, LOST_LISTED).map(({ name, task, call, again }) => {
-      const where = again && (machines.get(again[0])?.button.textContent ?? again[0].slice(0, 6))
-      return `${taskTitle(name, task, call)} ${again ? `was lost, and ran again on ${where}` : 'was running when the machine last answered'}`
+    const lines = tasks.slice(0, LOST_LISTED).map(({ name, task, call, again, is_certain: isCertain }) => {
+      const where = again && (machines.get(again)?.button.textContent ?? again.slice(0, 6))
+      const verb = !isCertain ? 'may have been' : call.includes(' to ') ? 'were' : 'was'
+      return `${taskTitle(name, task, call)} ${verb} interrupted${again ? `, and ran again on ${where}` : ''}`
     })
     if (tasks.length > LOST_LISTED) lines.push(`and ${number(tasks.length - LOST_LISTED)} more`)
     machine.lost.replaceChildren(...lines.map((line) => create('li', {}, line)))
   }
 }
 
-export function showMachines(rows, departed, losses) {
+export function showMachines({ cluster: { clients: rows }, departed, losses, jobs, has_ended: hasEnded }) {
+  units = new Map([...jobs].reverse().map((job) => [job.number, job.progress.unit]))
   const there = new Set([...rows, ...departed].map((row) => row.client))
   for (const [client, machine] of machines) {
     if (!there.has(client)) { seen.unobserve(machine.item); machine.item.remove(); machines.delete(client) }
   }
   for (const row of departed) {
     const machine = listed(row.client, row.name, row.slots, row)
-    machine.text.textContent = `${row.drained ? 'left' : 'died'} at ${clockTime(machine.goneAt ??= row.at_s)}`
+    machine.text.textContent = `${hasEnded ? 'ended' : row.drained ? 'left' : 'died'} at ${clockTime(machine.goneAt ??= row.at_s)}`
     machine.meters.replaceChildren()
     machine.paused.hidden = true
     machine.canvas.setAttribute('aria-label', `${row.name} ${machine.text.textContent}`)
@@ -94,7 +98,7 @@ export function showMachines(rows, departed, losses) {
     const machine = listed(row.client, row.load?.name || machines.get(row.client)?.name || row.address, row.slots, null)
     Object.assign(machine, { name: row.load?.name || machine.name, goneAt: null })
     machine.button.title = `client ${row.client} at ${row.address}${row.python ? `, Python ${row.python}` : ''}`
-    machine.text.textContent = row.silent_ms > 2000 ? `silent for ${duration(row.silent_ms / 1000)}` : `${Math.round(100 * (row.share ?? 0))} % of ${row.slots}`
+    machine.text.textContent = row.silent_ms > 2000 ? `silent for ${duration(row.silent_ms / 1000)}` : row.share === null ? 'does not answer' : `${Math.round(100 * row.share)} % of ${row.slots}`
     machine.paused.textContent = row.paused.map((pause) => pause.error.split('\n')[0]).join('; ')
     machine.paused.hidden = !row.paused.length
     const load = row.load
@@ -103,10 +107,10 @@ export function showMachines(rows, departed, losses) {
       meter('mem', load.memory_used / (load.memory || 1), `${bytes(load.memory_used)} of ${bytes(load.memory)}`),
       meter('disk', load.disk_used / (load.disk || 1), `${bytes(load.disk_used)} of ${bytes(load.disk)}`),
     ] : []))
-    machine.canvas.setAttribute('aria-label', `${machine.running.length} tasks running on ${row.address}, ${row.waiting} waiting for inputs`)
+    machine.canvas.setAttribute('aria-label', `${machine.running.length} slots busy on ${row.address}, ${row.waiting} waiting for inputs`)
   }
   showLosses(losses)
-  byId('no-machines').hidden = rows.length > 0
+  byId('no-machines').hidden = rows.length > 0 || Boolean(hasEnded)
 }
 
 function join(old, more) {
@@ -137,18 +141,26 @@ export function addActivity(answer) {
     for (const spans of [machine.fetches, ...machine.rows]) while (spans.length && spans[0][1] < old) spans.shift()
     while (machine.share.length && machine.share[0][0] < old) machine.share.shift()
   }
-  const legend = kinds().slice(0, 8).map((name) => create('li', {}, create('span', { className: 'dot', 'data-c': colour(name) }), name || 'task'))
-  if (legend.length) legend.push(create('li', {}, create('span', { className: 'dot', 'data-c': 'fetch' }), 'transfer'))
-  if ([...machines.values()].some((machine) => machine.losses.length)) {
-    legend.push(...['lost', 'ran again'].map((text) => create('li', {}, create('span', { className: 'dot', 'data-c': text }), text)))
+}
+
+export function showLegend() {
+  const all = [...machines.values()]
+  const from = right() - shownFor()
+  for (const machine of all.filter((each) => each.isVisible && isOpen(each))) {
+    for (const span of machine.rows.flat()) if (span[1] >= from) colour(span[3])
+    for (const each of machine.running) if (machine.knownUntil >= from) colour(each[2])
   }
-  byId('legend').replaceChildren(...legend)
+  const legend = takeLegend()
+  const hasLosses = all.some((machine) => machine.losses.length)
+  legend.push(['failed', hasLosses ? 'failed or interrupted' : 'failed'], ['fetch', 'transfer'])
+  if (hasLosses) legend.push(['ran again', 'ran again'])
+  byId('legend').replaceChildren(...legend.map(([key, text]) => create('li', {}, create('span', { className: 'dot', 'data-c': key }), text)))
 }
 
 function colours() {
   const style = getComputedStyle(document.documentElement)
   const of = (name) => style.getPropertyValue(name).trim()
-  palette = { tasks: [0, 1, 2, 3, 4, 5, 6, 7].map((index) => of(`--c${index}`)), track: of('--track'), bad: of('--bad'), fetch: of('--fetch'), accent: of('--accent'), ink: of('--ink'), card: of('--card') }
+  palette = { tasks: Object.fromEntries([0, 1, 2, 3, 4, 5, 6, 7, OTHER].map((key) => [key, of(`--c${key}`)])), track: of('--track'), bad: of('--bad'), fetch: of('--fetch'), accent: of('--accent'), ink: of('--ink'), card: of('--card') }
 }
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', colours)
 
@@ -180,51 +192,52 @@ function draw(machine) {
   context.fillStyle = palette.track
   for (let row = 0; row < rows; row += 1) context.fillRect(0, row * (ROW_PX + GAP_PX), width, ROW_PX)
   machine.rows.forEach((spans, row) => {
-    for (const [began, ended, busy, name, , , failed] of spans) {
+    for (const [began, ended, busy, name, , count, failed] of spans) {
       if (ended < from || began > until) continue
-      context.fillStyle = failed ? palette.bad : palette.tasks[colour(name)]
+      const end = ended - 0.4 / (width / (until - from))
+      const red = failed && Math.max(FAILED_PX, (ROW_PX * failed) / count)
+      context.fillStyle = palette.tasks[colour(name)]
       context.globalAlpha = Math.max(0.35, Math.min(1, busy / (ended - began || 1)))
-      box(began, ended - 0.4 / (width / (until - from)), row * (ROW_PX + GAP_PX), ROW_PX)
+      box(began, end, row * (ROW_PX + GAP_PX), ROW_PX - red)
+      context.fillStyle = palette.bad
+      context.globalAlpha = 1
+      box(began, end, row * (ROW_PX + GAP_PX) + ROW_PX - red, red)
     }
   })
   context.globalAlpha = 0.75
   for (const [row, began, name] of machine.running) {
-    if (began > until) continue
+    const ended = Math.min(until, machine.knownUntil + (machine.gone ? 0 : SILENT_S))
+    if (began > until || ended < from) continue
     context.fillStyle = palette.tasks[colour(name)]
-    box(began, Math.min(until, machine.knownUntil + SILENT_S), row * (ROW_PX + GAP_PX), ROW_PX)
+    box(began, ended, row * (ROW_PX + GAP_PX), ROW_PX)
   }
   context.globalAlpha = 1
   context.fillStyle = palette.fetch
   for (const [began, ended] of machine.fetches) if (ended > from && began < until) box(began, ended, rows * (ROW_PX + GAP_PX), FETCH_PX)
-  context.fillStyle = palette.bad
-  for (const { seen_s: ended, tasks } of machine.losses) {
-    for (const { row, began_s: began, again } of tasks) {
-      context.globalAlpha = again ? 1 : 0.4 // Until it runs again, the task may have ended just in time.
-      if (ended > from) box(began, ended, row * (ROW_PX + GAP_PX), ROW_PX)
-    }
+  drawDeaths(machine, context, x, width, height)
+  for (const { at_s: ended, tasks } of machine.losses) {
+    for (const [row, began] of tasks.flatMap((task) => task.bars)) if (ended > from) box(began, ended, row * (ROW_PX + GAP_PX), ROW_PX)
   }
-  context.globalAlpha = 1
   context.strokeStyle = palette.ink
   context.lineWidth = 2
   for (const [row, began, ended] of machine.again.flatMap((task) => runsOf(machine, task, until))) {
     if (began < until) context.strokeRect(x(began) + 1, row * (ROW_PX + GAP_PX) + 1, Math.max(1, x(ended) - x(began) - 2), ROW_PX - 2)
   }
-  drawDeaths(machine, context, x, width, height)
 }
 
 // Return [row, start, end] for the run in which a machine has repeated a lost task.
-function runsOf(machine, { job, task, again: [, since] }, until) {
-  const ended = machine.rows.flatMap((spans, row) => spans.filter((span) => span[4] === job && span[8] === task && span[1] >= since).map((span) => [row, span[0], span[1]]))
+function runsOf(machine, { job, task }, until) {
+  const ended = machine.rows.flatMap((spans, row) => spans.filter((span) => span[4] === job && span[8] === task).map((span) => [row, span[0], span[1]]))
   return ended.length ? ended : machine.running.filter((each) => each[3] === job && each[4] === task).map(([row, began]) => [row, began, until])
 }
 
-// Blank out the time since a machine has gone, and draw a line at each of its deaths.
+// Blank out the time since the last answer of a machine that has gone, and draw a line at each of its deaths.
 function drawDeaths(machine, context, x, width, height) {
-  const moments = machine.losses.map((loss) => loss.seen_s)
+  const moments = machine.losses.map((loss) => loss.at_s)
   if (machine.gone) {
     if (!moments.length && !machine.gone.drained) moments.push(machine.goneAt)
     context.fillStyle = palette.card
-    context.fillRect(Math.max(0, x(moments.at(-1) ?? machine.goneAt)), 0, width, height)
+    context.fillRect(Math.max(0, x(Math.min(machine.knownUntil ?? Infinity, machine.goneAt))), 0, width, height)
   }
   context.fillStyle = palette.bad
   for (const moment of moments) context.fillRect(x(moment), 0, 3, height)
@@ -258,8 +271,9 @@ function showTooltip(machine, event) {
     const found = (machine.rows[row] ?? []).find(inside)
     const runs = machine.running.find(([at, began]) => at === row && began <= moment)
     if (found) {
-      const [began, ended, busy, name, , count, failed] = found
-      text = count === 1 ? `${name}\n${duration(ended - began)}${failed ? ', failed' : ''}` : `${number(count)} tasks, the first is ${name}\n${duration(busy)} of ${duration(ended - began)}`
+      const [began, ended, busy, name, job, count, failed] = found
+      const several = `${number(count)} ${units.get(job) ?? 'tasks'}${name ? ` of ${name}` : ''}${failed ? `, ${number(failed)} failed` : ''}`
+      text = count === 1 ? `${name}\n${duration(ended - began)}${failed ? ', failed' : ''}` : `${several}\n${duration(busy)} of ${duration(ended - began)}`
     } else text = runs ? `${taskTitle(runs[2], runs[4], runs[5])}\nrunning for ${duration(now() - runs[1])}` : 'idle'
   } else {
     const found = machine.fetches.find(inside)

@@ -7,22 +7,27 @@ The data comes from the clients and coordinators of a running cluster, or from t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
+from collections import Counter
 from collections.abc import Awaitable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tasksprint.api.jobs.logs import departed_since
+import msgspec
+
+from tasksprint.api.jobs.logs import departed_since, read_failures
 from tasksprint.api.status import FAR_FUTURE_MS
 from tasksprint.basics.names import TASK_TITLES
 from tasksprint.basics.units import counted
 from tasksprint.client.logs import recent_activity
-from tasksprint.client.logs.job_logs import TIMES
+from tasksprint.client.logs.job_logs import TASKS, TIMES
+from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import kept
-from tasksprint.wire import queries
+from tasksprint.wire import queries, task_log
 from tasksprint.wire.task_times import FETCHED, Span, decode
 
 NO_ANSWER = "did not answer, so its activity is missing"
@@ -39,6 +44,7 @@ class MachineTimeline:
     address: str = ""
     slots: int = 0  # The client's number of slots, or 0 if it is unknown.
     host: str = ""
+    started_s: float = 0.0  # When the client's present process has started, or 0 if that is unknown.
     tasks: list[Span] = field(default_factory=list)  # Sorted by end time.
     fetches: list[Span] = field(default_factory=list)
 
@@ -58,6 +64,11 @@ class Timeline:
     leads: list[tuple[float, int, int]] = field(default_factory=list)
     # A sentence for each client or coordinator whose activity is missing.
     gaps: list[str] = field(default_factory=list)
+    noun: str = "task"  # It is "call" for an Executor's job.
+    status: dict[str, Any] = field(default_factory=dict)  # The job's status, if the cluster is still running.
+    failures: list[dict[str, Any]] = field(default_factory=list)  # The failed calls that the script has reported.
+    # For each client that has died, the time from its last heartbeat until its tasks were given to others.
+    outages: list[tuple[float, float]] = field(default_factory=list)
 
     @property
     def span_s(self) -> tuple[float, float]:
@@ -74,7 +85,8 @@ def machine_of(
     """Decode a client's task times. `clock_offset_s` is how far its clock is behind the local clock."""
     machine = MachineTimeline(client, address, slots)
     for span in decode(data):
-        span.name = TASK_TITLES.get(span.name, span.name)
+        if span.name in TASK_TITLES:
+            span.name, span.calls = TASK_TITLES[span.name], 0
         span.began_s += clock_offset_s
         span.ended_s += clock_offset_s
         (machine.fetches if span.kind == FETCHED else machine.tasks).append(span)
@@ -120,6 +132,8 @@ def of_folder(folder: Path, job_id: str) -> Timeline:
         machine = machine_of(path.parents[2].name, path.read_bytes())
         if machine.tasks:
             timeline.machines.append(machine)
+        with contextlib.suppress(OSError, msgspec.DecodeError), open(path.with_name(TASKS), "rb") as file:
+            timeline.noun = "call" if CALLS_NODE in task_log.decode(file.readline())[0].node else "task"
     return timeline
 
 
@@ -127,9 +141,16 @@ async def of_cluster(connection: ClusterConnection, job_id: str) -> Timeline:
     """Query a running cluster for a job's timeline. Raise ClusterError if there is no such job."""
     job = await connection.query(queries.JobStatus(job_id))
     cluster = await connection.query(queries.ClusterStatus())
-    clients, timeline = cluster["clients"], Timeline(job_id, job["name"])
+    clients, timeline = cluster["clients"], Timeline(job_id, job["name"], status=job)
+    timeline.noun = "call" if CALLS_NODE in job.get("node", ()) else "task"
+    with contextlib.suppress(ClusterError):  # A viewer gets only the counts.
+        timeline.failures = await read_failures(connection, job)
+    for row in cluster.get("departed", []):
+        if not row.get("drained"):
+            heard_s = time.time() - row["silent_ms"] / 1_000
+            timeline.outages.append((heard_s, heard_s + cluster["client_timeout_ms"] / 1_000))
     if departed := departed_since(cluster.get("departed", []), time.time() - job.get("began_s", 0)):
-        timeline.gaps.append(f"{counted(len(departed), 'client')} left the cluster, so tasks may be missing")
+        timeline.gaps.append(f"{counted(len(departed), 'client')} left the cluster, so {timeline.noun}s may be missing")
     machines = await _gather_limited(_machine(connection, row, job_id) for row in clients)
     for row, machine in zip(clients, machines, strict=True):
         if machine is None:
@@ -144,7 +165,16 @@ async def of_cluster(connection: ClusterConnection, job_id: str) -> Timeline:
         else:
             _coordinator(timeline, address, data, began_s)
     timeline.leads.sort()
+    _add_late_failures(timeline)
     return timeline
+
+
+def _add_late_failures(timeline: Timeline) -> None:
+    """Mark the calls that have failed only in the script, for example because of their files."""
+    failed = Counter(failure["task"] for failure in timeline.failures)
+    for machine in timeline.machines:
+        for task in machine.tasks:
+            task.raised = min(task.calls, max(task.raised, failed[task.task]))
 
 
 def _coordinator(timeline: Timeline, address: str, activity: dict[str, Any], asked_s: float) -> None:
@@ -168,6 +198,7 @@ async def _machine(connection: ClusterConnection, row: dict[str, Any], job_id: s
         data = await kept(connection, address, job_id, "times")
         machine = machine_of(row["client"], data, clock_offset_s=clock_offset_s, address=address, slots=row["slots"])
         machine.host = now.load.name if now.load is not None else ""
+        machine.started_s = now.started_s and now.started_s + clock_offset_s
         return machine
     except (ClusterError, ValueError):
         return None

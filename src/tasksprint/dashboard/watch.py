@@ -3,26 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
-import re
 import time
 from collections import deque
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Protocol
 
-import msgspec
-
+from tasksprint.api.jobs.logs import departed_since, read_failures
 from tasksprint.api.jobs.lookup import is_internal
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.basics.job_variables import hidden_in_status
-from tasksprint.basics.names import TASK_TITLES, failure_of
+from tasksprint.basics.units import counted
+from tasksprint.dashboard import call_list
 from tasksprint.dashboard.machines import ActivityMonitor
+from tasksprint.dashboard.wording import STEP_PREFIX, outcome_of
+from tasksprint.limits import TASK_LOG_BYTES
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log
-from tasksprint.view.vocabulary import call_label
-from tasksprint.wire import queries, task_log
+from tasksprint.view.vocabulary import ActorState
+from tasksprint.wire import queries
 from tasksprint.wire.job_progress import JobProgress, queued
 
 FRESH_S = 1.0  # How long the answer to a cluster query is cached, in seconds.
@@ -41,6 +43,20 @@ TASKS_FRESH_S = 3.0
 State = dict[str, Any]
 
 
+class Watcher(Protocol):
+    """The source of what the dashboard shows. `ClusterWatcher` documents the methods."""
+
+    why_ended: Callable[[], str]
+
+    async def state(self) -> State: ...
+    async def state_within(self, seconds: float) -> State: ...
+    async def encoded(self) -> bytes: ...
+    def timeline(self, since_ms: dict[str, int]) -> State: ...
+    async def job(self, job_id: str) -> State: ...
+    async def tasks(self, job_id: str, text: str, *, by_memory: bool) -> State: ...
+    async def printed(self, job_id: str) -> str: ...
+
+
 class ClusterWatcher:
     """Queries the cluster on behalf of all viewers, and caches the responses."""
 
@@ -57,8 +73,8 @@ class ClusterWatcher:
         # For each running job's id, recent samples of (time, finished tasks, finished units of `JobProgress`, unit).
         self._done: dict[str, deque[tuple[float, int, int, str]]] = {}
         self._tasks_lock = asyncio.Lock()
-        # The cached task list, as (job id, the time when the list was read, rows).
-        self._tasks: tuple[str, float, list[State]] = ("", 0.0, [])
+        # The cached task list, as (job id, the time when the list was read, rows, further fields of the answer).
+        self._tasks: tuple[str, float, list[State], State] = ("", 0.0, [], {})
         self._machines = ActivityMonitor(connection.identity) if machines is None else machines
 
     async def state(self) -> State:
@@ -117,40 +133,45 @@ class ClusterWatcher:
     async def job(self, job_id: str) -> State:
         """Return the status of a job, and what it is waiting for. Raise ClusterError if there is no such job."""
         job, state = await self.query(queries.JobStatus(job_id)), await self.state()
-        return {
-            "job": hidden_in_status(job),
-            "progress": JobProgress.of_job(job)._asdict(),
-            "why": await self._why(job_id, job["number"], _clients(state), state.get("jobs", [])),
-        }
+        row = job_row(job)
+        if row["outcome"] and "calls" in job:
+            why = f"{row['outcome'].capitalize()}: {JobProgress.of_job(job)}. {row['failure']}".strip()
+        elif job.get("waits_for_caller") and not row["waits_for_caller"]:
+            why = "Its actors are answering calls."
+        else:
+            why = await self._why(job_id, job["number"], _clients(state), state.get("jobs", []))
+        return {"job": hidden_in_status(job), "progress": row["progress"], "why": why}
 
     async def _why(self, job_id: str, number: int, clients: list[State], jobs: list[State]) -> str:
         return str(complete(await query_explanation(self.query, job_id), number, clients, jobs)["why"])
 
     async def tasks(self, job_id: str, text: str, *, by_memory: bool) -> State:
-        """Search the job's tasks, and return the result of `task_list.search` with the additional key `unread`.
+        """Search the job's calls or tasks, and return the result of `call_list.search` with two more keys.
 
-        `unread` is the number of clients whose tasks were not searched, because only LOG_CLIENTS_MAX clients are asked.
-        Raise ClusterError if there are no tasks and a client has returned an error.
+        `at_s` is when the list was read, and `gaps` has a sentence for each part that it may lack. Raise ClusterError
+        if the user may not read the list.
         """
-        clients = _clients(await self.state())
+        cluster = (await self.state()).get("cluster", {})
         async with self._tasks_lock:
             if self._tasks[0] != job_id or time.monotonic() - self._tasks[1] >= TASKS_FRESH_S:
-                rows = await self._read_tasks(job_id, clients)
-                self._tasks = job_id, time.monotonic(), rows
-            found = await asyncio.to_thread(search, self._tasks[2], text, by_memory=by_memory)
-        return {**found, "unread": max(0, len(clients) - LOG_CLIENTS_MAX)}
+                rows, about = await self._read_tasks(job_id, cluster)
+                self._tasks = job_id, time.monotonic(), rows, about
+            _, _, rows, about = self._tasks
+            return {**await asyncio.to_thread(call_list.search, rows, text, by_memory=by_memory), **about}
 
-    async def _read_tasks(self, job_id: str, clients: list[State]) -> list[State]:
-        number = (await self.query(queries.JobStatus(job_id)))["number"]
+    async def _read_tasks(self, job_id: str, cluster: State) -> tuple[list[State], State]:
+        job, clients, at_s = await self.query(queries.JobStatus(job_id)), cluster.get("clients", []), time.time()
+        failures = await read_failures(self._connection, job)
         logs, refusals = await self._machines.logs(job_id, "tasks", LOG_CLIENTS_MAX)
         names, rows = client_names(clients), []
         for client in clients:
             if log := logs.get(client["client"]):
-                running = {task["task"] for task in client["running"] if task["job"] == number}
-                rows += await asyncio.to_thread(attempt_rows, log, names[client["client"]], running)
-        if refusals and not rows:
+                running = {task["task"] for task in client["running"] if task["job"] == job["number"]}
+                rows += await asyncio.to_thread(call_list.attempt_rows, log, names[client["client"]], running)
+        if refusals and not rows and not failures:
             raise ClusterError(refusals[0])
-        return rows
+        gaps = _gaps(job, cluster, logs) + call_list.unlisted_failures(job, failures)
+        return await asyncio.to_thread(call_list.with_failures, rows, failures), {"gaps": gaps, "at_s": at_s}
 
     async def printed(self, job_id: str) -> str:
         """Return the end of the output of the job's scheduler and nodes.
@@ -177,22 +198,26 @@ class ClusterWatcher:
         jobs = [job for job in all_jobs if not is_internal(job)]
         coordinators = await self._coordinators()
         await self._machines.poll(cluster["clients"])
+        losses = []
+        with contextlib.suppress(ClusterError):  # Legacy: a leader of release 0.6 does not know this query.
+            losses = await self._connection.query(queries.ListLosses())  # It must be newer than the poll.
         self._machines.internal_jobs = {job["number"] for job in all_jobs if is_internal(job)}
         add_task_counts(jobs, cluster["clients"])
-        running = [job for job in jobs if job["state"] in LIVE]
+        _mark_busy_actors(cluster.get("actors", []), jobs)
+        running = [job_row(job) for job in jobs if job["state"] in LIVE]
         over = [job for job in jobs if job["state"] not in LIVE]
         now = time.monotonic()
         self._done = {job["job"]: self._done.get(job["job"], deque()) for job in running}
         rows = [{**job, **self._pace(job, now)} for job in running]
         for row in [row for row in rows if row["stalled"]][:STALL_REASONS_MAX]:
             row["why"] = await self._why(row["job"], row["number"], cluster["clients"], all_jobs)
-        ended = [{**job, "progress": JobProgress.of_job(job)._asdict()} for job in over[-JOBS_SHOWN:]]
-        shown = [{**row, "failure": failure_of(row["error"])} for row in [*reversed(rows), *reversed(ended)]]
+        shown = [*reversed(rows), *map(job_row, reversed(over[-JOBS_SHOWN:]))]
         leader = _leading(coordinators)
         leads = [] if leader is None else leader["leads"]
         return {
             "cluster": cluster, "jobs": shown, "coordinators": coordinators, "leads": leads, "jobs_in_all": len(jobs),
-            "departed": self._machines.departed(cluster.get("departed", [])), "losses": self._machines.losses.rows(),
+            "departed": self._machines.departed(cluster.get("departed", [])), "losses": self._machines.losses(losses),
+            "at_s": time.time(),
         }  # fmt: skip
 
     def _pace(self, job: State, now: float) -> State:
@@ -212,11 +237,11 @@ class ClusterWatcher:
         passed_s = now - seen[0][0]
         task_rate = (seen[-1][1] - seen[0][1]) / passed_s if passed_s else 0.0
         rate = (ended - seen[0][2]) / passed_s if passed_s else 0.0
-        left = 0 if progress.has_more else progress.total - ended
+        left = 0 if progress.has_more else progress.unfinished
         return {
             "rate": round(task_rate, 1),
             "left_s": round(left / rate) if rate and left else None,
-            "stalled": not task_rate and passed_s > STALLED_S,
+            "stalled": not (task_rate or rate) and passed_s > STALLED_S,
             "progress": {**progress._asdict(), "rate": round(rate, 1), "queued": queued(job)},
         }
 
@@ -231,6 +256,37 @@ class ClusterWatcher:
         return {"address": address, "said": status, "leads": leads}
 
 
+def job_row(job: State) -> State:
+    """Return a job's status with the fields that the page needs."""
+    outcome, reason = outcome_of(job)
+    waits = bool(job.get("waits_for_caller")) and not job.get("calls", {}).get("busy_actors")
+    progress = JobProgress.of_job(job)._asdict()
+    return {**job, "progress": progress, "outcome": outcome, "failure": reason, "waits_for_caller": waits}
+
+
+def _mark_busy_actors(actors: list[State], jobs: list[State]) -> None:
+    """The cluster does not hear of leased calls, so the scripts say which of their actors they are calling."""
+    busy = {(job["job"], actor) for job in jobs for actor in job.get("calls", {}).get("busy_actors", ())}
+    for row in actors:
+        if row["state"] == ActorState.IDLE and (row["job"], row["actor"]) in busy:
+            row["state"] = ActorState.BUSY.value
+
+
+def _gaps(job: State, cluster: State, logs: dict[str, bytes | None]) -> list[str]:
+    """Return a sentence for each reason why the clients' task logs may lack some of the job's calls or tasks."""
+    unit, age_s = JobProgress.of_job(job).unit, time.time() - job.get("began_s", 0)
+    unread = len(cluster.get("clients", [])) - sum(log is not None for log in logs.values())
+    reasons = {
+        "that could not be read": unread,
+        "that died or left": len(departed_since(cluster.get("departed", []), age_s)),
+        "whose log is full": sum(len(log or b"") >= TASK_LOG_BYTES for log in logs.values()),
+    }
+    gaps = [f"It may lack {unit} of {counted(count, 'machine')} {why}." for why, count in reasons.items() if count > 0]
+    if any(name.startswith(STEP_PREFIX) for name in job.get("stages", ())):
+        gaps.append("It may lack quick calls of actors that have succeeded.")
+    return gaps
+
+
 def _clients(state: State) -> list[State]:
     return list(state["cluster"]["clients"]) if "cluster" in state else []
 
@@ -242,69 +298,3 @@ def _leading(coordinators: list[State]) -> State | None:
 def _end_of(text: bytes) -> str:
     end = text[-LOG_BYTES:].decode("utf-8", "replace")
     return end if len(text) <= LOG_BYTES else f"… {end.partition(chr(10))[2]}"
-
-
-# --- The searchable list of a job's tasks ---
-
-ROWS_SHOWN = 200
-ERROR_CHARS = 4_000  # The maximum number of characters of a task's error message that the list shows.
-# The states of an attempt, in the order by which the task list is sorted.
-STATES = ("failed", "running", "queued", "done")
-
-Row = dict[str, Any]
-
-
-def attempt_rows(log: bytes, host: str, running: Collection[int]) -> list[Row]:
-    """Return a row for each attempt in one client's task log.
-
-    `running` has the numbers of the tasks that the client is running. TaskSprint's internal tasks are left out. If a
-    line of the log is damaged, that line and all later lines are ignored.
-    """
-    rows = []
-    try:
-        for line in task_log.decode(log)[1]:
-            if line.name not in TASK_TITLES:
-                error = line.error or line.raised
-                unfinished = "running" if line.task in running else "queued"
-                rows.append({
-                    "task": line.task, "attempt": line.attempt, "name": line.name, "host": host,
-                    "call": call_label(line.args),
-                    "state": "failed" if error else "done" if line.digest else unfinished,
-                    "error": error, "peak_bytes": line.peak_bytes,
-                })  # fmt: skip
-    except msgspec.DecodeError:
-        return rows
-    return rows
-
-
-def search(rows: list[Row], text: str, *, by_memory: bool = False) -> Row:
-    """Search the rows for those that match every word of `text`.
-
-    A word matches a row if it is the row's number, or occurs in the name, state, host or error. Case is ignored. If
-    `text` is a single number, it is compared only with the row's number.
-
-    Return the first ROWS_SHOWN matching rows (`tasks`), the number of matching rows (`matching`) and the total number
-    of rows (`all`). Failed attempts come first. With `by_memory`, the attempts with the highest peak memory come first
-    instead.
-    """
-    words = re.sub(r"^calls? (?=[0-9])", "", text.casefold()).split()
-    if len(words) == 1 and words[0].isdecimal():
-        found = [row for row in rows if _has_number(row, words[0])]
-    else:
-        found = [row for row in rows if _matches(row, words)]
-    found.sort(
-        key=lambda row: (-row["peak_bytes"] * by_memory, STATES.index(row["state"]), row["task"], row["attempt"])
-    )
-    shown = [{**row, "error": row["error"][:ERROR_CHARS]} for row in found[:ROWS_SHOWN]]
-    return {"tasks": shown, "matching": len(found), "all": len(rows)}
-
-
-def _matches(row: Row, words: list[str]) -> bool:
-    text = f"{row['name']} {row['state']} {row['host']} {row['error']}".casefold()
-    return all(word in text or _has_number(row, word) for word in words)
-
-
-def _has_number(row: Row, word: str) -> bool:
-    """Return whether `word` is the number of one of the row's calls or, if it has none, of its task."""
-    numbers = [int(each) for each in re.findall("[0-9]+", row["call"])] or [row["task"]]
-    return word.isdecimal() and numbers[0] <= int(word) <= numbers[-1]

@@ -21,7 +21,8 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Cluster, Executor
 from tasksprint.api.connect import resolve_address
-from tasksprint.dashboard.watch import ClusterWatcher, attempt_rows
+from tasksprint.dashboard.call_list import attempt_rows
+from tasksprint.dashboard.watch import ClusterWatcher
 from tasksprint.wire import queries, task_log
 
 HOST = os.uname().nodename

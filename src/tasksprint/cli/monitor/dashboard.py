@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -10,7 +11,11 @@ from tasksprint.basics.home import home
 from tasksprint.basics.install_command import install_command
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.monitor.watching import run_watching
 from tasksprint.cli.shared_options import PathArgument, load_secret
+
+if TYPE_CHECKING:
+    from tasksprint.dashboard.watch import Watcher
 
 DEFAULT_ADDRESS = "127.0.0.1:8650"
 CONNECTIONS_MAX = 2_000  # The limit on concurrent HTTP connections. Further requests get status 503.
@@ -38,24 +43,17 @@ def dashboard(cluster: ClusterOptions, listen: str | None, metrics_token_file: P
         from tasksprint.dashboard.site import site
     except ModuleNotFoundError as error:
         raise Failure(f"the dashboard needs {error.name}: run `{install_command('dashboard')}`", 2) from None
-    from tasksprint.dashboard.watch import ClusterWatcher
 
     metrics_token = _metrics_token(metrics_token_file) if metrics_token_file else b""
     server = WebServer(listen or DEFAULT_ADDRESS, or_free=listen is None)
 
-    async def work(connection: object) -> None:
-        watch = ClusterWatcher(connection)  # type: ignore[arg-type]
-        watch.why_ended = cluster.why_ended
-
+    async def work(watch: Watcher) -> None:
         def stop() -> None:
             watch.why_ended = lambda: "the dashboard has been stopped"
 
-        try:
-            await server.serve(lambda hosts: site(watch, hosts), stop, metrics_token, limit_concurrency=CONNECTIONS_MAX)
-        finally:
-            watch.close()
+        await server.serve(lambda hosts: site(watch, hosts), stop, metrics_token, limit_concurrency=CONNECTIONS_MAX)
 
-    cluster.run(work)
+    run_watching(cluster, work)
 
 
 def _metrics_token(path: Path) -> bytes:

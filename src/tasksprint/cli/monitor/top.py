@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -11,7 +11,11 @@ from tasksprint.basics.names import plain
 from tasksprint.basics.units import duration
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.monitor.watching import run_watching
 from tasksprint.wire.job_progress import JobProgress
+
+if TYPE_CHECKING:
+    from tasksprint.dashboard.watch import Watcher
 
 JOBS_SHOWN = 20
 CLIENTS_SHOWN = 30
@@ -24,14 +28,12 @@ BAR_CHARS = 20
 def top(cluster: ClusterOptions, once: bool) -> None:
     """Show the jobs, machines and coordinators of a cluster, updated live. Press Ctrl-C to exit."""
 
-    async def work(connection: Any) -> None:
+    async def work(watch: Watcher) -> None:
         from rich.console import Console
         from rich.live import Live
 
-        from tasksprint.dashboard.watch import FRESH_S, ClusterWatcher
+        from tasksprint.dashboard.watch import FRESH_S
 
-        watch = ClusterWatcher(connection)
-        watch.why_ended = cluster.why_ended
         state = await watch.state()
         if state["trouble"]:
             raise Failure(state["trouble"])
@@ -43,7 +45,7 @@ def top(cluster: ClusterOptions, once: bool) -> None:
                 await asyncio.sleep(FRESH_S)
                 live.update(screen(await watch.state()), refresh=True)
 
-    cluster.run(work)
+    run_watching(cluster, work)
 
 
 def screen(state: dict[str, Any]) -> Any:
@@ -60,11 +62,11 @@ def screen(state: dict[str, Any]) -> Any:
         ended = "" if progress.has_more else bar(progress.done + progress.failed, progress.total)
         left = "" if job.get("left_s") is None else duration(job["left_s"])
         name, owner = (Text(plain(job.get(field, ""))) for field in ("name", "owner"))
-        job_state = "waiting for its caller" if job.get("waits_for_caller") else job["state"]
+        job_state = "waiting for its caller" if job.get("waits_for_caller") else job["outcome"] or job["state"]
         jobs.add_row(job["job"][:8], name, owner, job_state, str(progress), ended, f"{rate or ''}", left)
     machines = table("machine", "client", "slots", "", "waiting", "cpu", "mem", "disk")
     for client in clients[:CLIENTS_SHOWN]:
-        used = min(client["ready"], client["slots"])
+        used = round((client["share"] or 0) * client["slots"])
         row = (f"{used}/{client['slots']}", bar(used, client["slots"]), str(client["waiting"]))
         load = client.get("load") or {"name": client["address"]}
         machines.add_row(Text(load["name"]), client["client"][:8], *row, *usage_percentages(load))
