@@ -9,7 +9,7 @@
 The public interface is what the manual shows of the names in `__all__`, and of these names in other modules:
 
 - `tasksprint.dask`: `get`, `scheduler`
-- `tasksprint.executor.collection.collection`: `Collection`
+- `tasksprint.executor.collection`: `Collection`
 - `tasksprint.executor.mapreduce`: `InputWarning`
 - `tasksprint.executor.pool.iterators`: `ResultIterator`
 - `tasksprint.executor.pool.results`: `AsyncResult`

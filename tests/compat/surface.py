@@ -23,7 +23,7 @@ from tasksprint.cli.commands import program
 
 MODULES = {  # Public names in addition to `tasksprint.__all__`.
     "tasksprint.dask": ["get", "scheduler"],
-    "tasksprint.executor.collection.collection": ["Collection"],
+    "tasksprint.executor.collection": ["Collection"],
     "tasksprint.executor.mapreduce": ["InputWarning"],
     "tasksprint.executor.pool.iterators": ["ResultIterator"],
     "tasksprint.executor.pool.results": ["AsyncResult"],
