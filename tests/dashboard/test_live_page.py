@@ -65,6 +65,16 @@ def test_no_ordinary_task_has_the_colour_of_a_failure(tmp_path, monkeypatch):
             assert min(min(abs(bad - other), 1 - abs(bad - other)) for other in others) > 0.1
 
 
+def test_no_two_names_in_the_legend_share_a_colour(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    with Executor(1) as executor, dashboard() as page:
+        for function in (int, str, float, list, dict, set, tuple, bytes, bool, complex):
+            executor.submit(function).result()
+        page.until(f"{text('#legend li')}.split('|').indexOf('others') === 8")
+        dots = page.value("[...document.querySelectorAll('#legend .dot')].map((it) => getComputedStyle(it).background)")
+        assert len(dots) == len(set(dots)) == 11, "eight names, the others, failures and transfers"
+
+
 def hue(colour):
     return colorsys.rgb_to_hls(*bytes.fromhex(colour.strip()[1:]))[0]
 

@@ -72,7 +72,7 @@ class FakeConnection:
 
     def job(self, job: str, name: str, done: int) -> dict[str, Any]:
         stages = {"look": [2 * done, done, 0, 0], name: [done, 0, 0, 0], LONG_NAME: [0, 0, 0, 0]}
-        counts = {"started": 3 * done, "done": done, "failed": 0, "age_ms": 9_000}
+        counts = {"started": 3 * done, "done": done, "failed": 0, "open": 2 * done, "age_ms": 9_000}
         counts |= {"number": int(job[0]), "owner": "anna"}
         return {"job": job, "name": name, "state": "running", "error": "", "stages": stages, **counts}
 

@@ -44,9 +44,9 @@ class MachineTimeline:
     address: str = ""
     slots: int = 0  # The client's number of slots, or 0 if it is unknown.
     host: str = ""
-    started_s: float = 0.0  # When the client's present process has started, or 0 if that is unknown.
     tasks: list[Span] = field(default_factory=list)  # Sorted by end time.
     fetches: list[Span] = field(default_factory=list)
+    started_s: float = 0.0  # When the client's present process has started, or 0 if that is unknown.
 
 
 @dataclass(slots=True)
