@@ -131,4 +131,4 @@ def test_a_timeline_says_that_a_client_has_left():
 
         assert gaps() == []
         cluster.drain(cluster.clients()[0].id)
-        wait_until(lambda: gaps() == ["1 client left the cluster, so tasks may be missing"], "the client has left")
+        wait_until(lambda: gaps() == ["1 client left the cluster, so calls may be missing"], "the client has left")

@@ -118,6 +118,7 @@ def test_a_call_has_the_number_that_the_script_knows(executor, tmp_path):
 
 def test_so_has_the_call_of_an_actor(executor, tmp_path):
     counter = executor.actor(Counter)
+    executor._session.opened.result()
     future = counter.wait_for(tmp_path / "go")
     try:
         label = str(future).partition(" (")[0]
