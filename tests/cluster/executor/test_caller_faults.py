@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from tests.cluster.harness import running_cluster, shared_cluster
 from tests.cluster.probe_calls import NODE, call, wait_for_ends
 
-from tasksprint.coordinator.requests.callers import HUNG_UP_MS
+from tasksprint.coordinator.requests.dead_callers import HUNG_UP_MS
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
