@@ -158,6 +158,7 @@ def test_the_code_that_deletes_takes_a_path_literally(tmp_path, name):
     assert (other / ".parallel" / "tmp").exists()
 
 
+@pytest.mark.slow
 def test_all_shell_code_in_the_package_is_checked(generated):
     checked = "\n".join(each for texts in generated.values() for text in texts for each in (text, *nested(text)))
     missed = []

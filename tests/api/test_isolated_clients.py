@@ -71,6 +71,7 @@ def test_executor_mapreduce_sends_its_input_files(isolated):
     assert dict(pairs) == {"a": 1, "b": 2}
 
 
+@pytest.mark.slow
 def test_the_submit_mapreduce_command_sends_its_input_files(isolated):
     command = [sys.executable, "-m", "tasksprint", "submit", "mapreduce", "count.py", "text"]
     environment = os.environ | isolated.variables | {"TASKSPRINT_COORDINATORS": isolated.address}

@@ -65,7 +65,7 @@ def printed(shell, lines, folder):
     return done.stdout.decode(errors="surrogateescape")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize("template", PRINT_THE_ARGUMENT)
 def test_the_command_gets_the_argument_unchanged(shell, template, tmp_path):

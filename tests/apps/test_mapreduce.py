@@ -52,7 +52,7 @@ def reduce(key, values):
         assert sorted(lines_of(outputs)) == [f"{odd}\t{'|'.join(each)}" for odd, each in enumerate(found)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_injected_faults_do_not_change_the_result(run, texts):
     run(COMBINED, texts[0], split_bytes=900, parts=2, seeds=3)
 

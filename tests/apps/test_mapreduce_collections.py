@@ -44,7 +44,7 @@ def test_reduce_by_key_and_count_by_combine_in_input_order(read, texts):
         list(found.filter(lambda word: word == "of").reduce_by_key(operator.add))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_group_collects_items_by_key(read, texts):
     folder, lines = texts
     wanted = defaultdict(list)

@@ -104,7 +104,7 @@ def test_json_lines_and_messagepack_read_back(parts):
     assert repr(ours) == repr(list(msgpack.Unpacker(io.BytesIO(b"".join(files)), ext_hook=large))) == repr(pairs)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(
     st.lists(
         texts.filter(lambda name: name == name.strip() != "" and "\0" not in name and "sep=" not in name),
@@ -132,7 +132,7 @@ def test_csv_pairs_read_back_below_a_header(parts):
     assert ours == csv_rows(files) == [{"key": key, "value": value} for part in parts for key, value in part]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(in_parts(st.fixed_dictionaries({"n": st.none()}, optional={**TYPED, "list": st.lists(decimals, max_size=2)})))
 @quick
 def test_parquet_has_one_schema_and_reads_back(parts):

@@ -76,6 +76,7 @@ def written(tasks, folder, *, keeps_tables):
     return table_in(file.getvalue() for file in files)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_a_table_is_written_with_the_values_of_its_rows(way, tmp_path):
     for name, column in COLUMNS.items():

@@ -138,7 +138,7 @@ def test_populations_are_released_when_no_longer_needed(demo):
     assert len(cluster.released) > 0.3 * cluster.next_end
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_overlapping_rounds_give_a_deterministic_result():
     args = command.described(["x1 - sin(5*pi*x2)", "x1 - x2"], (-1, 1), budget=6000, seed=1, rounds=10)
     one, two = (report.as_json(FakeCluster(args, seed).play()) for seed in (1, 2))

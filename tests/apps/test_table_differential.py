@@ -78,6 +78,7 @@ def comparable(rows):
     return sorted((tuple(round(float(x), 6) if type(x) in (int, float) else x for x in row) for row in rows), key=repr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [pytest.param(seed, marks=pytest.mark.integration if seed < 4 else pytest.mark.slow) for seed in range(40)]
 )

@@ -61,6 +61,7 @@ def test_a_join_on_named_columns_is_that_of_pandas(on, is_unique, has_values):
     )
 
 
+@pytest.mark.slow
 def test_a_join_of_unrelated_first_columns_fails_and_the_advice_works(read, tmp_path):
     orders, customers = read(saved(tmp_path / "o.csv", ORDERS), parts=1), read(saved(tmp_path / "c.csv", CUSTOMERS))
     pairs = orders.map_tables(unchanged).join(customers.map_tables(unchanged))
@@ -170,6 +171,7 @@ def latest_by_pandas(table):
     return table.to_pandas().groupby("shop").day.max()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [None, latest_by_pyarrow, latest_by_pandas])
 def test_the_maximum_of_ambiguous_dates_fails_and_names_the_declaration(read, tmp_path, function):
     def latest(**options):

@@ -40,6 +40,7 @@ def typed_table():
     return pyarrow.table({f"c{n}": pyarrow.array(values, kind) for n, (kind, values) in enumerate(columns.items())})
 
 
+@pytest.mark.slow
 @in_cluster
 @pytest.mark.usefixtures("compiled")
 @pytest.mark.parametrize(("stored", "kept"), [(2, 2), (2, 0), (0, 0)])
@@ -213,6 +214,7 @@ def test_floats_match_the_integers_that_they_equal(float_side, repeats):
     assert sorted(pyarrow.concat_tables(tables)["id"].to_pylist()) == sorted(equal * repeats**2)
 
 
+@pytest.mark.slow
 @in_cluster
 @pytest.mark.usefixtures("compiled")
 def test_the_advice_for_writing_a_join_as_parquet_works(read, tmp_path):

@@ -337,7 +337,7 @@ def test_a_server_that_is_not_tasksprint_is_reported(refused: Refused, secret: P
     assert "the connection is not encrypted: are both sides TaskSprint, of the same release?" in message
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_client_that_cannot_connect_logs_why_it_is_waiting(tmp_path: Path) -> None:
     (tmp_path / "secret").touch(mode=0o600)
     (tmp_path / "secret").write_bytes(SECRET)

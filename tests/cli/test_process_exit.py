@@ -85,7 +85,7 @@ def test_the_limit_of_open_files_is_raised(hard: int, expected: int, monkeypatch
     assert len(limits_set) == 1
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("daemon", ["client", "coordinator"])
 def test_a_daemon_logs_the_traceback_and_exits_when_an_effect_fails(daemon: str, tmp_path: Path) -> None:
     (tmp_path / "secret").touch(0o600)
@@ -233,7 +233,7 @@ commands.run_program(ends_process=True)
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "last", "code", "message"),
     [

@@ -4,11 +4,13 @@ import os
 import tempfile
 from pathlib import Path
 
+import pytest
 from tests.cluster.isolated import isolated_cluster
 
 from tasksprint import limits
 
 
+@pytest.mark.slow
 def test_clients_share_only_one_directory(tmp_path, monkeypatch):
     def directories():
         return [str(Path.home()), tempfile.gettempdir()]

@@ -25,6 +25,7 @@ def replay(log: logs.Log, start: int, end: int | None = None) -> Machine:
     return machine
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", list(RELEASES)[1:])
 def test_a_log_gives_the_state_that_its_release_had(version):
     for log in logs.read(GOLDEN / version / "logs.xz"):

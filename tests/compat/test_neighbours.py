@@ -31,6 +31,7 @@ def earlier(release, tmp_path_factory):
         yield old, cluster.environment["TASKSPRINT_COORDINATORS"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CASES)
 @pytest.mark.warns
 def test_each_kind_of_job_of_the_previous_release_works(earlier, kind, tmp_path):
@@ -44,6 +45,7 @@ def test_a_client_of_the_previous_release_is_told_to_upgrade(earlier):
     wait_until(lambda: f"the cluster has moved to {shown(RELEASE)}: upgrade the client" in old.log("late"))
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_cluster_of_the_previous_release_refuses_jobs_and_can_be_managed(release, tmp_path):
     with Installation(tmp_path, release) as old:

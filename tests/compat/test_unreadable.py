@@ -199,6 +199,7 @@ def test_a_snapshot_of_a_later_release_is_refused(tmp_path, monkeypatch):
 LATER_JSON = (b'{"', b'{"version": 2, "')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "change", "words"),
     [

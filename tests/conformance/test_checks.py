@@ -74,7 +74,7 @@ input(); say(type="ready", version=1, tasks=["a"])
 LOADED = "for line in sys.stdin:\n  m = json.loads(line)\n"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("loop", "found"),
     [
@@ -155,7 +155,7 @@ def scheduler(tmp_path: Path, name: str, *, real: bool = False) -> list[Finding]
     return check_scheduler([*command[:-1], f"{path}:{name}", "scheduler"], node=node)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("real", [False, True], ids=["made up results", "results of its node"])
 @pytest.mark.parametrize("name", ["Good", "Gathering"])
 def test_good_schedulers_pass(tmp_path: Path, name: str, real: bool) -> None:

@@ -45,7 +45,7 @@ def check_splits(tmp_path, text, wanted, source, **options):
         assert found.progress == path.stat().st_size
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_steps")
 def test_output_of_the_csv_module_is_read_correctly_with_any_split(tmp_path):
     source = random.Random(1)

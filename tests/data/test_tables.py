@@ -44,7 +44,7 @@ def generated_csv(source, *, is_regular):
     return "one,two,three\n" + "".join(lines).removesuffix(source.choice(["", "\n"]))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("is_regular", [True, False])
 @pytest.mark.parametrize("seed", range(12))
 def test_csv_tables_hold_the_rows_of_the_row_reader(tmp_path, monkeypatch, seed, is_regular):

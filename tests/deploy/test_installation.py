@@ -42,7 +42,7 @@ def sh(code, sent=b"", **variables):
     return subprocess.run(["sh", "-c", code], input=sent, capture_output=True, env=os.environ | variables, check=False)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("failing", "problem"), [("venv", "has no Python 3."), ("pip", "from a package index")])
 def test_a_failed_installation_is_explained_and_leaves_nothing(home, failing, problem):
     made = Installation()
@@ -57,7 +57,7 @@ def test_a_failed_installation_is_explained_and_leaves_nothing(home, failing, pr
     assert len(list(home.glob(".local/share/tasksprint/*"))) == 2, "one installation and its link"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ann tmp", "a*", "[a]nn", "ann's tmp", "ann\\tmp"])
 def test_an_installation_deletes_only_its_own_temporary_directory(home, tmp_path, name):
     (temporary := tmp_path / name).mkdir()
@@ -86,7 +86,7 @@ def stand_in(code):
     return shlex.join(["sh", "-c", f'while [ $# -gt 2 ]; do shift; done; {code}; exec sh -c "$2"', "ssh"])
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_cluster_starts_without_a_machine_that_refuses_and_is_deleted(home, caplog):
     ssh = stand_in("test $1 = a || { echo 'b: Permission denied (publickey).' >&2; exit 255; }")
     with Cluster.ssh(["b", "a"], slots=1, ssh=ssh, tasksprint=f"{sys.executable} -m tasksprint") as cluster:
@@ -101,7 +101,7 @@ def test_a_cluster_starts_without_a_machine_that_refuses_and_is_deleted(home, ca
     assert not [*home.glob("hosts/*/*"), *home.glob("clusters/*"), *home.glob("secrets/*"), *home.glob("login.json")]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_cluster_with_a_name_outlives_its_script_until_down(home):
     def cluster():
         return Cluster.ssh(["a"], name="lab", slots=1, ssh=stand_in(":"), tasksprint=f"{sys.executable} -m tasksprint")

@@ -100,7 +100,7 @@ def test_a_task_that_fits_into_a_new_allocation_succeeds(seed):
     assert site.submitted <= 2 * (len(site.lengths_s) + site.interrupted.total()) + 2 * site.rules.minimum
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_task_that_is_too_long_fails_after_a_few_tries(seed):
     site = Site(seed, [LIMIT_S + 1])

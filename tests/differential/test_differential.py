@@ -27,6 +27,7 @@ def test_no_name_changes_a_result_or_causes_a_warning(case):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_programs_of_several_modules_have_the_outcomes_of_fork_and_spawn():
     command = [sys.executable, "-m", "tests.differential.module_runs", "--from-seed", "2002", "--seeds", "8"]
     done = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False, timeout=280)

@@ -87,6 +87,7 @@ with tasksprint.Executor({workers}) as ex:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 @pytest.mark.parametrize("first", sampled(range(0, 400, 40), 1))
 def test_an_unchanged_global_keeps_what_calls_have_stored(tmp_path, first, workers):

@@ -71,7 +71,7 @@ def test_a_hit_is_found_at_every_position_in_a_batch(kernel, exact):
     assert nonce.search(header, solved + 1, exact, target, kernel=kernel) == ([], exact)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_every_alignment_and_length(kernel):
     reference = reference_search(HEADER, 1000, 120, EASY).hits
     assert len(reference) > 3

@@ -44,7 +44,7 @@ def test_the_interface_uses_the_compiled_module():
     assert records.COMPILED and records.Records is _records.Records
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(values)
 @settings(max_examples=3 * settings.default.max_examples)
 def test_both_implementations_pack_as_msgpack_does(value):

@@ -16,6 +16,7 @@ from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
 from tasksprint.sim.runtime.run_folder import run_folder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "count"),
     [(0, 2), pytest.param(2, 10, marks=pytest.mark.integration), pytest.param(12, 18, marks=pytest.mark.slow)],

@@ -124,7 +124,7 @@ def test_many_large_pieces_share_a_connection_with_a_smaller_buffer(
     run_scenario(play, scenario)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_small_pieces_do_not_wait_for_large_ones_to_end(play: Play, tmp_path: Path) -> None:
     ends: list[str] = []
 

@@ -160,7 +160,7 @@ def test_a_closed_port_and_an_unknown_host_are_reported(play: Play) -> None:
     play(check())
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_an_abandoned_name_lookup_logs_no_error(play: Play) -> None:
     async def scenario() -> None:
         with pytest.raises(LinkError, match="no answer within 0 s"):

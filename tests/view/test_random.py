@@ -15,7 +15,7 @@ from tests.sampling import sampled
 from tests.view.random_play import FOUND, play, shrink_limits
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*FOUND, *sampled(range(40), 5)])
 def test_replicas_agree_on_random_operations(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)

@@ -96,7 +96,7 @@ def test_safe_numbers_pass(value: object) -> None:
     assert unsafe_number(json.dumps(value, ensure_ascii=False, indent=1).encode("utf-8", "replace")) == ""
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @settings(max_examples=50)
 @given(json_values, st.integers(min_value=(1 << 53) + 1) | st.integers(max_value=-(1 << 53) - 1), json_values)
 def test_unsafe_integers_are_found(before: object, number: int, after: object) -> None:

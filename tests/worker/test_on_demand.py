@@ -107,6 +107,7 @@ def test_a_dependency_of_a_requirement_never_silently_gets_another_version(call)
     assert call("import arrays", ["sampler"]).startswith("NotInstalled arrays is 1.26 in the script, but 2.4 on ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pin", ["1.26", "1.20"])
 def test_a_constraint_on_a_package_that_is_not_required_does_not_accept_the_machines_version(call, pin):
     both("sampler", "1")

@@ -179,7 +179,7 @@ def test_a_foreign_server_in_the_address_list_does_not_block_access_to_the_clust
     assert stat.S_IMODE((tmp_path / "client" / "results").stat().st_mode) == 0o700
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_port_or_data_directory_that_is_in_use_is_reported(lone: SingleCoordinator, tmp_path: Path) -> None:
     words = ["coordinator", "--id", "1", *lone.words]
     output = failure(*words, "--data-dir", "elsewhere", code=1, folder=tmp_path)
@@ -205,7 +205,7 @@ def test_a_directory_with_other_files_is_not_used_for_a_journal(tmp_path: Path) 
     assert [each.name for each in mine.iterdir()] == ["thesis"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_data_directory_of_another_cluster_or_id_is_rejected(tmp_path: Path) -> None:
     lone = SingleCoordinator(tmp_path)
     lone.serves()

@@ -128,6 +128,7 @@ def test_a_file_name_with_a_newline_stays_one_argument(in_process):
     assert in_process("--dry-run", "rm", ":::", "a\nb", "c\nd")[1] == "rm 'a\nb'\nrm c\nrm d\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "printed"),
     [
@@ -240,6 +241,7 @@ def test_resuming_recognises_a_command(in_process, logged, words, left):
     assert in_process("--dry-run", "--resume", "--joblog", "log", *words) == (0, left, "")
 
 
+@pytest.mark.slow
 def test_resuming_skips_the_commands_in_the_joblog(tmp_path: Path) -> None:
     command = ["--joblog", "log", "-k", "echo {}; exit {}"]
     assert run(*command, "0", "1", where=tmp_path).returncode == 1

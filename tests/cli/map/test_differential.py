@@ -13,6 +13,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", sampled(gnu_parallel.lines()[::6], 3))
 def test_a_written_line_behaves_as_with_gnu_parallel(line):
     assert gnu_parallel.ours(line) == gnu_parallel.theirs(line)

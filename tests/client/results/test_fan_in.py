@@ -90,7 +90,7 @@ def test_task_with_many_inputs_runs_and_finishes_in_short_steps(harness: ClientH
     )
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [Cancel(JOB, LAST, 1), JobEnded(JOB)])
 def test_task_with_many_inputs_is_cancelled_in_short_steps(harness: ClientHarness, end: Cancel | JobEnded) -> None:
     fetch(harness, INPUTS // 2)

@@ -16,6 +16,7 @@ from tests.waiting import wait_until
 from tasksprint import ActorFailed, CallFailed, CallKilled, Executor
 
 
+@pytest.mark.slow
 def test_calls_run_in_order_in_a_process_of_their_own(ex):
     counter = ex.actor(Counter, start=10)
     futures = [counter.add(amount) for amount in range(2_000)]
@@ -32,6 +33,7 @@ def test_calls_run_in_order_in_a_process_of_their_own(ex):
     assert counter.ask(os.getpid).result() == process
 
 
+@pytest.mark.slow
 def test_futures_are_arguments_in_both_directions(ex):
     counter = ex.actor(Counter, ex.submit(abs, -3))
     assert counter.add(ex.submit(pow, counter.add(1), 2)).result() == 20
@@ -83,6 +85,7 @@ def test_a_constructor_that_raises_fails_all_calls(ex, caplog):
     wait_until(lambda: caplog.text.count("its future was never read") == 1, "the failure was not logged once")
 
 
+@pytest.mark.slow
 def test_an_actor_stops_with_its_handle_or_when_it_is_killed(ex, cluster, journal, gate):
     dropped, killed = ex.actor(Counter), ex.actor(Counter, journal=journal)
     processes = [actor.ask(os.getpid).result() for actor in (dropped, killed)]
@@ -101,6 +104,7 @@ def test_an_actor_stops_with_its_handle_or_when_it_is_killed(ex, cluster, journa
     assert not cluster.status()["actors"]
 
 
+@pytest.mark.slow
 def test_shutdown_waits_for_the_calls_and_stops_the_actor(cluster):
     with cluster.executor() as ex:
         counter = ex.actor(Counter)

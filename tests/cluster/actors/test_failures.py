@@ -83,6 +83,7 @@ def test_an_actor_that_has_lost_every_copy_waits_for_one_and_then_fails(ex, clus
         assert small.add(1).result() == 9
 
 
+@pytest.mark.slow
 def test_a_pool_gives_each_call_to_a_free_actor(ex, gate):
     pool = ex.actor_pool(2, Counter)
     blocked = pool.add_after(1, gate)

@@ -21,6 +21,7 @@ def cluster_options():
     return {"clients": 2, "slots": 2}
 
 
+@pytest.mark.slow
 def test_calls_share_an_actor(ex):
     counter = ex.actor(Counter)
     totals = list(ex.map(add_all, [counter] * 4, [[1, 1, 1]] * 4))
@@ -115,6 +116,7 @@ def test_actors_that_wait_for_each_other_get_an_error(ex, monkeypatch, is_revers
     assert (first.count().result(), second.count().result()) == (2, 1)
 
 
+@pytest.mark.slow
 def test_shutdown_waits_for_the_calls_that_running_calls_make(cluster, journal):
     def later(counter):
         time.sleep(0.3)

@@ -65,6 +65,7 @@ def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(cluster, 
         wait_until(lambda: stored_arguments() == 0, "the arguments were not released")
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_later_script_continues_with_the_calls_behind_one_that_has_failed_without_a_script(cluster, caplog):
     class Log(list):

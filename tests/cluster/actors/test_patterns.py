@@ -261,6 +261,7 @@ def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_l
     assert [*found, actor.roll().result()] == [*rolls(plain, lambda: None), plain.roll()]
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 @pytest.mark.parametrize("can_fork", [True, False])
 def test_a_connection_in_a_global_keeps_its_setup_through_a_check_and_a_failure(tmp_path, can_fork):

@@ -30,6 +30,7 @@ def local():
         yield executor.options(cores=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[pytest.mark.slow] if kind.needs else []) for kind in real_kinds.ALL]
 )

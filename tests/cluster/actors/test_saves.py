@@ -115,6 +115,7 @@ def test_a_failed_named_actor_stays_failed_until_it_is_restarted(cluster, monkey
         executor.end()
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_failed_actor_without_a_save_can_only_be_killed(ex, cluster):
     counter = ex.named_actor("counter", Locked)
@@ -132,6 +133,7 @@ def test_a_failed_actor_without_a_save_can_only_be_killed(ex, cluster):
         ex.restart(ex.options(cores=0).actor(Counter))
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_named_actor_takes_new_code_and_keeps_its_state(cluster):
     with cluster.executor(name="upgrade") as executor:

@@ -55,6 +55,7 @@ def test_an_actor_without_a_slot_says_so_and_starts_when_one_is_free(ex, cluster
     ex.kill(nowhere)
 
 
+@pytest.mark.slow
 def test_ordinary_calls_use_only_the_gpus_that_no_actor_holds(ex, cluster):
     gpu = ex.options(gpus=1)
     first = gpu.actor(Counter)
@@ -71,6 +72,7 @@ def test_ordinary_calls_use_only_the_gpus_that_no_actor_holds(ex, cluster):
     assert blocked.result() == held
 
 
+@pytest.mark.slow
 def test_an_actor_gets_its_gpus_before_the_calls_that_are_queued_for_them(ex, cluster, journal, gate):
     def use_gpu():
         note(journal, "call")

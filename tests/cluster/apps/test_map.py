@@ -30,6 +30,7 @@ def run_map(cluster, *args, code=0):
     return cluster.run("map", *args, code=code, new_process=True)
 
 
+@pytest.mark.slow
 def test_directories_are_created_on_the_client_and_copied_back(cluster, tmp_path):
     for name in ("out", "logs", *(f"many/{number}" for number in range(50))):
         (tmp_path / name).mkdir(parents=True)
@@ -61,6 +62,7 @@ def test_moved_files_and_links_arrive(cluster, tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_the_files_of_a_scripts_background_process_arrive(cluster, tmp_path):
     (tmp_path / "late.sh").write_text("(sleep 0.3; touch $1) &")
     run_map(cluster, "sh late.sh {}", "made")
@@ -77,6 +79,7 @@ def test_names_need_not_be_utf8_or_short(cluster, tmp_path):
     assert [(tmp_path / f"{name}.up").read_text() for name in names] == ["TEXT", "TEXT"]
 
 
+@pytest.mark.slow
 def test_blocks_are_piped_into_commands(cluster, tmp_path):
     text = "".join(f"{number}\n" for number in range(100_000))
     (tmp_path / "in").write_text(text)
@@ -85,6 +88,7 @@ def test_blocks_are_piped_into_commands(cluster, tmp_path):
     assert process.communicate(timeout=200) == (text, "1\n2\n3\n4\n5\n6\n")
 
 
+@pytest.mark.slow
 def test_several_commands_can_append_to_one_file(cluster, tmp_path):
     assert not run_map(cluster, "echo {} >> all", *map(str, range(50))).stderr
     assert sorted(map(int, (tmp_path / "all").read_text().split())) == list(range(50))
@@ -125,6 +129,7 @@ def test_patterns_and_named_hidden_files_are_found(cluster, tmp_path):
     assert (done.stdout, done.stderr, os.listdir(tmp_path / "in")) == ("12n", "", ["ref.2"])
 
 
+@pytest.mark.slow
 def test_variables_reach_the_commands_but_not_the_task_logs(cluster, tmp_path):
     (tmp_path / "a").touch()
     variables = ["--env", "KEY=terces", "--env", "PYTHONHOME=/none"]

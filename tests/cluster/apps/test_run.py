@@ -42,6 +42,7 @@ def line(process: psutil.Process) -> str:
         return ""
 
 
+@pytest.mark.slow
 def test_word_counts_match_sort_and_uniq(tmp_path: Path) -> None:
     path = jobs.text(tmp_path / "text", 3_000_000)
     path.write_bytes(path.read_bytes() + b"\xff\x00\xfe odd\x0bbytes\x0c \xc3\xa4 " + b"long" * 5_000)
@@ -202,6 +203,7 @@ def test_the_same_command_with_the_same_data_directory_resumes_the_job(tmp_path:
     assert (done.returncode, (tmp_path / "begun").read_text()) == (0, "abba"), "the replay must get the job's variable"
 
 
+@pytest.mark.slow
 def test_replay_runs_a_task_again_after_the_job_has_ended(tmp_path: Path) -> None:
     def command(*args: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         argv = [*TASKSPRINT, *args, "--data-dir", "data"]

@@ -59,6 +59,7 @@ def test_a_returned_table_is_pairs_for_reduce_and_rows_otherwise(ex, files, tmp_
     assert [tuple(row.values()) for row in parquet.read_table(tmp_path / "out").to_pylist()] == SALES
 
 
+@pytest.mark.slow
 def test_tables_are_joined_with_tables_and_with_rows(ex, files):
     sales = ex.read(files[0], split_bytes=9_000, parts=2).map_tables(lambda table: table, ["product", "cents"])
     products = ex.read(files[1])
@@ -71,6 +72,7 @@ def test_tables_are_joined_with_tables_and_with_rows(ex, files):
     assert dict(pairs.reduce_by_key(operator.add)) == totals((kind, cents) for _, cents, kind, _ in wanted)
 
 
+@pytest.mark.slow
 def test_mistakes_with_tables_are_errors(ex, files):
     sales, products = (ex.read(path, skip=5) for path in files)
     with pytest.raises(MapReduceFailed, match=r"(?s)ZeroDivisionError.*sales\.csv, rows 1 to 3,000"):
@@ -88,6 +90,7 @@ def test_mistakes_with_tables_are_errors(ex, files):
         list(sales.map(lambda row: {"a": 1, "b": 2}).join(products.map(lambda row: ("a", 3))))
 
 
+@pytest.mark.slow
 def test_null_keys_match_nothing_and_empty_strings_of_json_match(ex, tmp_path):
     (tmp_path / "t.jsonl").write_text('{"k": null, "v": 1}\n{"k": "", "v": 2}\n')
     side = ex.read(tmp_path / "t.jsonl").map_tables(lambda table: table)

@@ -2,6 +2,7 @@
 
 import shutil
 
+import pytest
 from tests.cluster.running import script
 
 from tasksprint import Executor
@@ -28,6 +29,7 @@ def run(tmp_path, sizes=SIZES):
     return sorted(map(int, runs.read_text().split()))
 
 
+@pytest.mark.slow
 def test_large_results_are_reused_by_later_runs_unless_they_are_damaged(tmp_path, caplog):
     assert run(tmp_path) == sorted((10, *SIZES))
     assert run(tmp_path) == []
@@ -54,6 +56,7 @@ def test_a_result_beyond_the_budget_causes_one_warning(tmp_path, monkeypatch, ca
     assert "expensive" in warning and "is not cached" in warning and "TASKSPRINT_CACHE" in warning
 
 
+@pytest.mark.slow
 def test_an_edit_recomputes_the_calls_of_a_function_and_those_that_get_their_results(tmp_path):
     text = """
         import tasksprint

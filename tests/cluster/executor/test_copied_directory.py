@@ -82,6 +82,7 @@ def test_a_pool_leaves_the_files_of_the_standard_pool(remote, monkeypatch):
     assert found[0] == found[1]
 
 
+@pytest.mark.slow
 def test_absolute_paths_work_or_raise_before_the_call_runs(cluster, remote):
     write(".", {"a": "text"})
     with Executor(**remote) as ex:
@@ -141,6 +142,7 @@ def write_privately():
     shutil.copy("key", "out/key")
 
 
+@pytest.mark.slow
 def test_an_output_is_no_more_readable_than_in_plain_python(remote):
     Path("key").touch(0o600)
     Path("usual").touch()
@@ -163,6 +165,7 @@ def append_and_raise(path):
     raise KeyError(path)
 
 
+@pytest.mark.slow
 def test_a_call_that_raises_returns_the_files_of_its_last_try(remote):
     with Executor(**remote) as ex, pytest.raises(KeyError):
         ex.options(retries=2).submit(append_and_raise, "out/a").result()
@@ -176,6 +179,7 @@ def append_and_die_once(marker):
         os._exit(1)
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_only_the_accepted_attempt_counts(cluster, remote, tmp_path):
     with Executor(**remote) as ex:
@@ -201,6 +205,7 @@ def test_a_checkpoint_has_the_files_so_far(cluster, remote, tmp_path):
     assert read("log") == "0123"
 
 
+@pytest.mark.slow
 def test_nested_calls_see_and_change_the_files_of_the_outer_call(remote):
     def outer():
         append("log", "before ")
@@ -256,6 +261,7 @@ def start_logging():
     logging.basicConfig(filename="log", format="%(message)s", force=True)
 
 
+@pytest.mark.slow
 def test_all_workers_can_keep_one_log_open(remote):
     with Pool(2, start_logging, **remote) as pool:
         pool.map(logging.warning, range(300), chunksize=7)
@@ -321,6 +327,7 @@ def test_the_lists_may_name_paths_anywhere(cluster, remote):
     assert (read("../results/b"), read(".env")) == ("4", "2")
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_new_file_outside_the_outputs_is_discarded_with_a_warning(remote, caplog):
     with Executor(outputs=["out"], **remote) as ex:
@@ -365,6 +372,7 @@ def test_a_cached_call_writes_its_files_again(remote, size):
     assert found[0] == found[1]
 
 
+@pytest.mark.slow
 def test_a_later_script_of_a_named_executor_appends_nothing_again(remote):
     with Executor(name="files", outputs=["out"], **remote) as ex:
         list(ex.map(stamp, ["out/small", "out/large"], [8, 100_000]))
@@ -402,6 +410,7 @@ UNREAD = {  # Each with whether the script fails.
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", UNREAD)
 def test_a_missing_file_fails_the_script_once_unless_it_handles_the_exception(remote, name):
     write(".", {".data/in.txt": "abc"})
@@ -411,6 +420,7 @@ def test_a_missing_file_fails_the_script_once_unless_it_handles_the_exception(re
     assert (done.returncode, done.stderr.count("files=['.', '.data/in.txt']")) == (fails, fails), done.stderr
 
 
+@pytest.mark.slow
 def test_shutdown_raises_a_conflict_or_a_refusal_that_nobody_has_read(cluster, remote):
     write(".", {"count": "0"})
     with pytest.raises(FileExistsError, match="has not read its future"), Executor(**remote) as ex:  # noqa: PT012
@@ -428,6 +438,7 @@ def absolute(name):
     return {path: Path(name).resolve()} if name == "first" else path
 
 
+@pytest.mark.slow
 def test_the_paths_that_a_call_makes_absolute_are_the_scripts_in_its_result_and_its_text_files(remote):
     names = ["first", *(f"out/{number}" for number in range(8))]
     first, *others = paths = list(map(os.path.abspath, names))

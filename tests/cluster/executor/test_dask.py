@@ -79,6 +79,7 @@ def flaky(folder, failures, fail):
 # --- graphs -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_keys_aliases_and_constants_of_a_plain_graph(executor):
     graph = {
         "a": 1,
@@ -190,6 +191,7 @@ def stopped_early(bundles):
     return [future for bundle, future in done if len(future.result()[0]) < len(bundle.tasks)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("limit", ["none", "deadline", "tasks", "pieces", "bytes"])
 def test_generated_graphs_give_dasks_results(executor, bundles, monkeypatch, shape, limit):
@@ -271,6 +273,7 @@ def test_killed_workers_do_not_change_the_results(executor, shared):
     assert sorted(os.listdir(shared)) == ["40", "75"]
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_crashes_of_different_tasks_do_not_add_up(executor, shared, monkeypatch):
     def crash_once(number):
@@ -309,6 +312,7 @@ def test_a_delayed_call_does_not_see_what_another_has_modified(executor, bundles
     assert any(bundle.stops for bundle, _ in bundles)
 
 
+@pytest.mark.slow
 def test_a_function_that_modifies_a_chunk_changes_no_other_collection(monkeypatch):
     def increment(chunk, index=...):
         chunk[index] += 1
@@ -403,6 +407,7 @@ def test_each_row_reaches_the_partition_that_dask_gives_it(inputs, outputs, monk
     assert [list(part) for part in dask.compute(*parts)] == expected
 
 
+@pytest.mark.slow
 def test_shuffles_inside_other_collections():
     frame = table(90)
     indexed = dd.from_pandas(frame, npartitions=3).set_index("key")
@@ -434,6 +439,7 @@ def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bund
     assert sum(future.end.size for _, future in bundles if future.end) < 3 * frame.memory_usage().sum()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way", ["cache", "retries", "posttask", "deadline", pytest.param("lock", marks=pytest.mark.warns)]
 )
@@ -508,6 +514,7 @@ def test_locked_writes_into_one_zarr_chunk(shared):
     assert (target[:] == NUMBERS).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [True, False])
 def test_xarray_writes_and_reads_zarr(cluster, shared, tmp_path, is_shared, caplog):
     xarray = pytest.importorskip("xarray")

@@ -41,6 +41,7 @@ def server_of(executor: Executor) -> psutil.Process:
     return min(nodes, key=psutil.Process.create_time)
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
 def test_a_forked_node_is_like_the_new_interpreter_that_follows_a_failure_of_the_server(fault):
@@ -110,6 +111,7 @@ HOOKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", HOOKS)
 def test_each_node_runs_a_startup_hook_whose_effects_a_fork_would_lose_or_share(startup_hook, hook):
     startup_hook(f"{HOOKS[hook]}\nprocess = os.getpid()", comes_with_python=hook != "the user's")

@@ -44,6 +44,7 @@ def test_random_numbers_depend_only_on_the_seed_and_the_position():
     assert len(numpy.unique(runs[0])) == 2 * 60 * 3
 
 
+@pytest.mark.slow
 def test_loops_without_a_seed_do_not_repeat_their_numbers():
     runs = []
     for _ in range(2):
@@ -134,6 +135,7 @@ def test_the_error_for_an_invalid_keyword_names_it(keywords, text):
         Parallel(n_jobs=2)([delayed(abs)(1)])
 
 
+@pytest.mark.slow
 def test_arrays_are_writable_in_the_same_cases_as_with_loky():
     arrays = [numpy.zeros(size, "u1") for size in (99_999, 100_000, 100_001)]
 
@@ -188,6 +190,7 @@ assert Counted.add.__globals__ is globals() and not SEEN
 """
 
 
+@pytest.mark.slow
 def test_each_batch_has_its_own_copy_of_the_scripts_globals_as_with_loky(tmp_path):
     script(tmp_path, GLOBALS)
 
@@ -248,6 +251,7 @@ def test_shared_executors_are_keyed_by_the_content_of_their_keywords(monkeypatch
     assert executors[0] is executors[2] is not executors[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "is_supported"), [("1.4.2", False), ("1.5.0", True), ("1.10.dev0", True)])
 def test_an_old_version_is_refused_with_the_remedy(monkeypatch, version, is_supported):
     monkeypatch.setattr(joblib, "__version__", version)

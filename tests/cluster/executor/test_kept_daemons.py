@@ -31,6 +31,7 @@ def is_running(pid):
         return False
 
 
+@pytest.mark.slow
 def test_kept_daemons_do_not_keep_the_event_loop_of_an_executor():
     with Executor(1) as ex:
         ex.submit(int).result()
@@ -68,6 +69,7 @@ def leave_call_running(ex, monkeypatch):
     ex.__exit__(KeyboardInterrupt, KeyboardInterrupt(), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [use_cache, leave_call_running, lambda _, patch: patch.setenv("CHANGED", "1")])
 def test_daemons_that_could_make_a_difference_are_stopped(monkeypatch, action):
     with Executor(1) as ex:
@@ -92,6 +94,7 @@ def test_idle_daemons_stop_by_themselves(monkeypatch):
     wait_until(lambda: not is_running(client) and all(it.name != "tasksprint-daemons" for it in threading.enumerate()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "end", ["pass", "os._exit(0)", "os.fork() or os._exit(0); assert threading.active_count() == 1"]
 )

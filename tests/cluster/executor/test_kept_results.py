@@ -67,6 +67,7 @@ def stored_bytes(cluster):
     return sum(sizes.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 100_000])
 def test_a_kept_result_is_fetched_once_and_only_on_demand(executor, fetched, size):
     future = executor.options(fetch=False).submit(numpy.arange, size)
@@ -80,6 +81,7 @@ def test_a_kept_result_is_fetched_once_and_only_on_demand(executor, fetched, siz
     assert fetched == [future.task]
 
 
+@pytest.mark.slow
 def test_exceptions_timeouts_maps_and_nested_calls_work_as_usual(executor):
     keeping = executor.options(fetch=False)
     with pytest.raises(ZeroDivisionError):
@@ -150,6 +152,7 @@ def test_persisted_chunks_are_used_on_the_cluster_and_work_everywhere(dask, exec
         assert same(pickle.loads(pickle.dumps(persisted)).compute(scheduler="sync"), expected)
 
 
+@pytest.mark.slow
 def test_persisted_chunks_are_computed_once_and_released_with_their_collection(dask, cluster, executor):
     import tasksprint.dask
 
@@ -173,6 +176,7 @@ def test_persist_raises_a_tasks_exception_and_keeps_tasks_with_locks_here(dask, 
     dask.array.assert_eq(executor.persist([locked + 1])[0], NUMBERS + 1, scheduler=executor)
 
 
+@pytest.mark.slow
 def test_a_persisted_collection_outlives_its_executor(dask, executor, fetched):
     with Executor(1) as short_lived:
         dropped = short_lived.persist(dask.array.arange(10, chunks=5) * 2)

@@ -47,6 +47,7 @@ def test_an_answered_call_is_in_the_timeline_and_can_be_replayed(tmp_path):
     assert "not deterministic" not in replayed.stderr
 
 
+@pytest.mark.slow
 def test_a_call_has_the_same_digest_with_and_without_a_lease(tmp_path, monkeypatch):
     def run(folder):
         with Executor(1, folder=folder, seed=1) as ex:
@@ -69,6 +70,7 @@ def act(what):
     return what
 
 
+@pytest.mark.slow
 def test_files_and_output_of_a_leased_call_come_from_another_machine(tmp_path_factory, capfd):
     folder, hidden = tmp_path_factory.mktemp("cluster"), [tmp_path_factory.getbasetemp()]
     with isolated_cluster(folder, hidden=hidden) as cluster, cluster.executor() as ex:

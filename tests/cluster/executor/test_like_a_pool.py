@@ -149,6 +149,7 @@ def test_an_argument_for_another_kind_of_cluster_is_refused(arguments, text):
         Executor(**arguments)
 
 
+@pytest.mark.slow
 def test_mapreduce_honours_or_refuses_the_settings_of_its_executor(tmp_path):
     (tmp_path / "lines").write_text("a\n")
     with Executor(1, initializer=int) as ex, pytest.raises(ValueError, match="initializer applies only to calls"):

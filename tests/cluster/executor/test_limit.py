@@ -54,6 +54,7 @@ def test_two_executors_share_a_limit_and_other_calls_use_the_free_slots(with_exe
     with_executors(use)
 
 
+@pytest.mark.slow
 def test_nested_calls_and_dependent_calls_need_only_one_permit(with_executors):
     def outer():
         with Executor() as inner:

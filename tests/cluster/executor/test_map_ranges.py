@@ -135,6 +135,7 @@ def test_short_calls_need_few_tasks_without_a_chunksize(local):
     assert local._session.job.calls.next_task - first < 2_000
 
 
+@pytest.mark.slow
 def test_each_item_has_its_own_value_or_exception(executor, ranges):
     def check(number):
         if number % 7 == 3:
@@ -349,6 +350,7 @@ def test_an_iterator_is_read_before_map_returns(local):
     assert list(map(sum, maps)) == [1_500, 15_000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 20_000, 300_000])
 def test_an_endless_iterator_raises_and_names_buffersize(monkeypatch, size):
     monkeypatch.setattr(map_iterator, "UNSTARTED_BYTES", 1_000_000)

@@ -9,6 +9,7 @@ from tasksprint import Executor
 from tasksprint.executor.mapreduce import MapReduceFailed
 
 
+@pytest.mark.slow
 def test_mapreduce_runs_the_callers_functions_over_files(tmp_path):
     words = ["to", "be", "or", "not", "to", "be", "that", "is", "the", "question"]
     for number in range(3):

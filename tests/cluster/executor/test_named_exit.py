@@ -35,6 +35,7 @@ def command(tmp_path_factory):
         yield [sys.executable, "-c", SCRIPT, *found]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "status"),
     [

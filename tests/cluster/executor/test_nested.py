@@ -51,6 +51,7 @@ def draws(workers):
     return [before, *(each[1] for each in found), random.random()], {each[2] for each in found} != {os.getpid()}
 
 
+@pytest.mark.slow
 def test_random_numbers_do_not_depend_on_where_a_nested_call_runs():
     found = []
     for workers in (1, 2):
@@ -130,6 +131,7 @@ def test_max_workers_limits_the_nested_calls(tmp_path):
         assert executor.submit(lambda: max(Executor(2).map(count_others, range(8)))).result() <= 2
 
 
+@pytest.mark.slow
 def test_beyond_a_number_of_waiting_processes_nested_calls_run_in_the_outer_one():
     def chain(depth):
         if not depth:

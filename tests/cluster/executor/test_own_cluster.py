@@ -62,6 +62,7 @@ def test_machines_that_share_the_directory_work_in_place(cluster, tmp_path, monk
     assert sorted(os.listdir()) == [".hidden", "result.csv"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [None, 0, 30])
 def test_calls_get_the_variables_of_the_script_without_the_log(cluster, monkeypatch, length):
     names, later = ["STUDY_SIZE", "ADDED", "SLURM_ARRAY_TASK_ID"], secrets.token_hex(15)
@@ -104,6 +105,7 @@ def test_a_cluster_is_not_the_number_of_processes(cluster):
         Pool(cluster)
 
 
+@pytest.mark.slow
 def test_a_pool_makes_enough_chunks_for_the_machines_that_may_come(cluster):
     def chunks(pool):
         """Count the copies of the function, since the items of a chunk share one."""

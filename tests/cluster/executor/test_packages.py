@@ -102,6 +102,7 @@ def run(lab, body, arguments=""):
     return done.stdout.strip(), done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [
@@ -119,6 +120,7 @@ def test_a_call_gets_the_scripts_version(lab, body):
     assert run(lab, body) == ("3.1", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [
@@ -133,6 +135,7 @@ def test_the_script_sends_a_package_that_the_index_lacks(lab, call):
     assert run(lab, f"print({call})") == ("2+cpu", "")
 
 
+@pytest.mark.slow
 def test_the_output_of_pip_freeze_may_name_a_package_that_the_index_lacks(lab):
     (lab.folder / "frozen.txt").write_text("privatelib==1\ntimelib==3.1\n")
     body = "print(*old.map(version_of, ['privatelib', 'timelib']))"
@@ -160,6 +163,7 @@ def test_the_script_sends_a_package_within_seconds_if_the_index_cannot_be_reache
     assert list(tmp_path.glob("**/requirements/*/unreachable"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "reason"), [("foreign", "win_amd64|platform"), ("linked", "do not work .*libgone")])
 def test_files_that_do_not_work_on_the_machine_are_no_import_error(lab, name, reason):
     output, _ = run(lab, f"print(old.submit(version_of, {name!r}).exception())")
@@ -179,6 +183,7 @@ def test_an_empty_list_accepts_the_machines_version(lab):
     assert run(lab, "print(old.submit(version).result())", "requirements=[]") == ("2.3", "")
 
 
+@pytest.mark.slow
 def test_a_call_raises_if_its_only_machine_cannot_get_the_version(lab):
     output, errors = run(lab, "print(old.submit(rare, 0).exception(), old.submit(version).result())")
     assert output.startswith("rarelib is 1 in the script, but 0.5 on ") and output.endswith("[] 3.1") and not errors
@@ -194,6 +199,7 @@ def test_an_actor_or_job_raises_if_no_machine_can_get_the_version(lab, call):
     assert "lib is 1 in the script, but " in output and ("failed: unfit" in output or "actor" in call)
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_mapreduce_job_leaves_out_a_machine_that_cannot_get_the_version(lab):
     for number in range(8):
@@ -202,6 +208,7 @@ def test_a_mapreduce_job_leaves_out_a_machine_that_cannot_get_the_version(lab):
     assert run(lab, body)[0] == "1"
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_machine_that_lacks_a_package_is_named_once_and_in_the_status(lab):
     body = """while True:  # The other client may take all the calls of a round.

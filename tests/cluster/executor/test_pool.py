@@ -183,6 +183,7 @@ def test_a_repeated_chunk_restores_a_checkpoint_only_for_the_item_that_saved_it(
     assert attempt(lambda _: running.restored(), saved[1])[0] == [None, "b", None]
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_failed_initializer_fails_all_work():
     with Pool(1, fail) as pool:
@@ -198,6 +199,7 @@ def test_maxtasksperchild_counts_chunks():
         assert pool.map(count_calls, range(9), 3) == [1, 2, 3, 4, 5, 6, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_terminate_kills_calls_and_wakes_those_who_wait(tmp_path):
     called, read = [], itertools.count()
     with Pool(1) as pool:
@@ -216,6 +218,7 @@ def test_terminate_kills_calls_and_wakes_those_who_wait(tmp_path):
     assert (result.ready(), called) == (False, [])
 
 
+@pytest.mark.slow
 def test_a_callback_can_terminate_a_closed_pool(tmp_path):
     pool, closed = Pool(2), threading.Event()
     slow = pool.apply_async(hold, (tmp_path, 1))
@@ -228,6 +231,7 @@ def test_a_callback_can_terminate_a_closed_pool(tmp_path):
     assert not slow.ready()
 
 
+@pytest.mark.slow
 def test_a_garbage_collected_pool_finishes_its_work_and_releases_its_workers(tmp_path):
     pool = Pool(1)
     result, results = pool.apply_async(hold, (tmp_path, 1)), pool.imap(square, iter(range(100)))
@@ -284,6 +288,7 @@ def test_work_survives_a_killed_client_and_terminate_ends_the_job(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_a_module_may_keep_the_pool_among_its_settings(tmp_path):
     (tmp_path / "lab.py").write_text(
         "import types\nA, B = {}, types.SimpleNamespace()\ndef ask(): return A['rate'], B.rate"

@@ -15,6 +15,7 @@ from tasksprint.local.cluster import load_settings
 from tasksprint.local.errors import LocalError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closing", ["<&- >&- 2>&-", ">&-"])
 def test_the_standard_streams_may_be_closed(tmp_path, closing):
     early = "data = open('data', 'a')" if closing == ">&-" else ""  # This file gets the descriptor of the output.

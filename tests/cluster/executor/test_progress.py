@@ -60,6 +60,7 @@ def counts(executor):
     return executor._session.open_calls.counter.counts()
 
 
+@pytest.mark.slow
 def test_items_count_one_by_one_in_ranges_and_in_chunks(executor):
     assert len(list(executor.map(abs, range(3_000)))) == 3_000
     assert len(list(executor.map(abs, range(25), chunksize=10))) == 25

@@ -96,6 +96,7 @@ def test_a_named_executors_calls_continue_without_their_caller(on_cluster):
     run_in_thread(on_cluster, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ending", "waits"), [("pass", True), ("os.kill(os.getpid(), signal.SIGINT)", False)])
 def test_an_unnamed_executors_calls_end_with_their_script(on_cluster, ending, waits):
     def scenario(address, options, start):
@@ -130,6 +131,7 @@ def test_max_workers_limits_concurrent_calls(on_cluster):
     run_in_thread(on_cluster, scenario)
 
 
+@pytest.mark.slow
 def test_a_local_cluster_resumes_from_its_data_directory(tmp_path):
     first = Executor(1, folder=tmp_path / "kept", name="scan")
     futures = [first.submit(power, 5), first.submit(time.sleep, 0.1)]

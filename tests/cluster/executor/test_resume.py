@@ -178,6 +178,7 @@ def add(*values):
     return sum(values)
 
 
+@pytest.mark.slow
 def test_a_changed_file_repeats_its_call_and_those_that_use_the_future():
     def use(ex):
         return ex.submit(add, ex.submit(size_of, "a"), ex.submit(size_of, Path("b").absolute())).result()
@@ -203,6 +204,7 @@ def test_paths_count_in_arrays_of_numpy():
     assert found == [((1, 1), ["a", "a"]), ((1, 1), []), ((2, 2), ["a", "a"]), ((2, 2), [])]
 
 
+@pytest.mark.slow
 def test_a_call_runs_again_only_if_its_output_is_gone():
     def use(ex):
         return list(ex.map(lambda name: (note(name), Path(name).write_text("text")), ["a", "b"]))
@@ -230,6 +232,7 @@ def test_a_found_result_is_writable_and_can_be_passed_on(size):
     assert found == [(2 * size, ["add", "ones"]), (3 * size, ["add"]), (3 * size, [])]
 
 
+@pytest.mark.slow
 def test_exceptions_are_not_recorded():
     def use(ex):
         return [type(ex.submit(lambda x: (note(x), 1 / x), x).exception()) for x in (0, 1)]
@@ -381,6 +384,7 @@ def kill_often(options, kills):
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kills", [4, pytest.param(50, marks=pytest.mark.slow)])
 def test_a_killed_script_keeps_each_result_that_it_has_seen(kills):
     kill_often({"max_workers": 2}, kills)

@@ -50,6 +50,7 @@ def once(folder):
     return is_first
 
 
+@pytest.mark.slow
 def test_reports_are_readable_while_the_call_runs_and_after_it_is_killed(executor):
     def train():
         for epoch in range(3):
@@ -83,6 +84,7 @@ def test_the_last_reports_survive_the_shutdown_even_if_nobody_has_asked():
     assert len(list(executor.as_reported([silent, *futures], timeout=TIMEOUT_S))) == 6
 
 
+@pytest.mark.slow
 def test_the_first_calls_of_an_executor_lose_no_report_and_no_output(capsys):
     def train(count):
         print("started")
@@ -178,6 +180,7 @@ def crashing_once(folder, crashing):
     return work
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 @pytest.mark.parametrize(("fault", "size"), [("crash", 1), ("exception", 1), ("crash", 100_000)])
 def test_the_rare_item_of_a_map_that_uses_checkpoints_gets_its_own(executor, tmp_path, fault, size):
@@ -243,6 +246,7 @@ def stages(kind, step):
     return {each.__name__: each for each in (functions, loop, two_loops, inside)}[kind]
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 @pytest.mark.parametrize("kind", ["functions", "loop", "two_loops", "inside"])
 @pytest.mark.parametrize("place", [("a", 3), ("b", 2)])
@@ -259,6 +263,7 @@ def test_each_part_of_a_call_gets_only_its_own_checkpoint(executor, tmp_path, ki
     assert (tmp_path / "steps").read_text() == repeated[place[0]]
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_resumed_call_continues_with_its_own_random_numbers(tmp_path):
     def draws(is_first):

@@ -59,6 +59,7 @@ def test_changing_an_argument_or_a_result_changes_no_other_copy(executor):
         assert (argument == 50).all()
 
 
+@pytest.mark.slow
 def test_bytes_of_any_size_arrive_as_bytes(executor):
     for size in SIZES:
         data = os.urandom(size)
@@ -136,6 +137,7 @@ def test_a_large_local_argument_needs_no_task_and_is_removed_after_its_call(loca
     assert all(path.stat().st_size < 8_000_000 for path in folder_of(local).iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_lost_result_is_recomputed_from_the_arguments_of_a_dropped_future(local):
     def repeat(data):

@@ -63,6 +63,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("started_as", [["lab/run.py"], ["-m", "lab.run"]], ids=["file", "module"])
 def test_calls_see_what_they_see_in_the_standard_pool(tmp_path, cluster, started_as):
     (tmp_path / "lab").mkdir()
@@ -79,6 +80,7 @@ def test_calls_see_what_they_see_in_the_standard_pool(tmp_path, cluster, started
     assert local == remote == standard
 
 
+@pytest.mark.slow
 def test_no_function_takes_its_globals_along(tmp_path, cluster):
     text = """
         import sys, tasksprint
@@ -129,6 +131,7 @@ def test_a_cached_result_is_used_until_the_code_of_the_script_changes(tmp_path, 
     assert found == ["2 first", "2 first", "3 editing", "4 edited"]
 
 
+@pytest.mark.slow
 @pytest.mark.warns  # The script reads the exceptions, but does not raise them.
 def test_errors_say_what_a_worker_lacks(tmp_path, cluster):
     text = """
@@ -170,6 +173,7 @@ except Exception as error:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Executor", "Pool"])
 @pytest.mark.parametrize("is_caught", ["False", "__name__ != '__main__'"], ids=["no guard", "outside the guard"])
 def test_an_unguarded_script_is_refused(tmp_path, kind, is_caught):
@@ -177,12 +181,14 @@ def test_an_unguarded_script_is_refused(tmp_path, kind, is_caught):
     assert 'put the code that uses it under `if __name__ == "__main__":`' in printed
 
 
+@pytest.mark.slow
 def test_a_session_without_a_script_is_refused(tmp_path):
     text = REFUSED.format(kind="Executor", is_caught="__name__ != '__main__'")
     assert "a notebook or an interactive session" in python(tmp_path, "-c", text).stdout
     assert "a notebook or an interactive session" in script(tmp_path, "get_ipython = None" + text).stdout
 
 
+@pytest.mark.slow
 def test_the_main_file_of_a_package_needs_no_guard(tmp_path):
     (tmp_path / "tool").mkdir()
     (tmp_path / "tool" / "__main__.py").write_text(REFUSED.format(kind="Executor", is_caught="False"))

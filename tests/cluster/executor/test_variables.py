@@ -57,6 +57,7 @@ def cluster(tmp_path_factory):
         yield started
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["", "named"])
 def test_only_the_variables_that_the_script_has_set_travel(cluster, tmp_path, name):
     (tmp_path / "settings.py").write_text("import os\nUNIT = os.getenv('UNIT', 'm')")

@@ -91,12 +91,14 @@ def remote(tmp_path_factory):
         yield installation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("short_calls", [0, 200], ids=["in the client's queue", "in the node's queue"])
 def test_a_waiting_call_on_a_remote_cluster_is_cancelled_and_a_running_one_is_not(remote, short_calls):
     found = json.loads(remote.python("-c", CANCEL, short_calls).stdout)
     assert found == [[False, True, True], None, ["begun", "free", "ran-2"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_remote", [True, False], ids=["remote", "cached"])
 def test_a_call_that_cannot_share_a_writable_memmap_gets_a_read_only_copy(remote, is_remote):
     address = [remote.environment["TASKSPRINT_COORDINATORS"]] if is_remote else []

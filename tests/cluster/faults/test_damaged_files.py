@@ -47,6 +47,7 @@ def replace_worker(executor):
     assert executor.submit(os._exit, 1).exception(TIMEOUT_S)
 
 
+@pytest.mark.slow
 def test_a_worker_that_has_mapped_a_damaged_file_is_replaced(cluster):
     numpy = pytest.importorskip("numpy")
 
@@ -83,6 +84,7 @@ def test_the_scripts_value_does_not_depend_on_the_clients_file(cluster):
         assert value.sum() == 5 * SIZE
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_an_actor_does_not_depend_on_the_file_of_its_argument(cluster):
     numpy = pytest.importorskip("numpy")
@@ -102,6 +104,7 @@ def test_an_actor_does_not_depend_on_the_file_of_its_argument(cluster):
         assert actor.total().result(TIMEOUT_S) == 3 * SIZE
 
 
+@pytest.mark.slow
 @pytest.mark.warns
 def test_a_new_worker_repairs_damaged_files_but_keeps_those_that_a_call_has_changed(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

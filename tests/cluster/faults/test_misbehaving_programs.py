@@ -61,6 +61,7 @@ CLOSES_STDOUT = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "texts"),
     [(INVALID_JSON, ("broke the protocol", "this is no JSON")), (CLOSES_STDOUT, ("closed its output", "last words"))],

@@ -12,6 +12,7 @@ from tasksprint.wire import token as tokens
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.slow
 def test_the_printed_login_works_and_another_submitter_is_refused(tmp_path):
     (tmp_path / "text").write_text("b a b\n")
 
@@ -39,6 +40,7 @@ def test_the_printed_login_works_and_another_submitter_is_refused(tmp_path):
         assert "is revoked" in cluster.run("token", "revoke", tokens.read(owners).claims.id).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("bwrap"), reason="needs bubblewrap")
 def test_each_worker_that_replaces_another_in_a_sandbox_has_a_new_process_id(tmp_path):
     text = """

@@ -68,6 +68,7 @@ def gate(cluster: TokenCluster, request: pytest.FixtureRequest) -> Path:
     return cluster.folder / f"gate-{request.node.name}"
 
 
+@pytest.mark.slow
 def test_submit_follows_a_job_and_downloads_its_outputs(cluster: TokenCluster) -> None:
     path = jobs.text(cluster.work / "text", 60_000)
     done = cluster.run("submit", "wordcount", str(path), new_process=True)
@@ -76,6 +77,7 @@ def test_submit_follows_a_job_and_downloads_its_outputs(cluster: TokenCluster) -
     assert sorted(line for part in parts for line in part.read_bytes().split(b"\n") if line) == reference(path)
 
 
+@pytest.mark.slow
 def test_input_files_are_sent_to_clients_that_cannot_see_them(cluster: TokenCluster) -> None:
     laptop = cluster.folder / "laptop"
     laptop.mkdir()
@@ -129,6 +131,7 @@ def test_outputs_are_retained_until_they_are_removed(cluster: TokenCluster) -> N
     assert "no job has the name" in cluster.run("fetch", "mine", code=1).stderr
 
 
+@pytest.mark.slow
 def test_map_runs_commands_on_the_cluster_and_transfers_their_files(cluster: TokenCluster) -> None:
     here, elsewhere = cluster.work / "pictures", cluster.folder / "elsewhere"
     for folder, names in ((here, ("a", "b")), (elsewhere, ("c",))):
@@ -221,6 +224,7 @@ def test_jobs_run_concurrently(cluster: TokenCluster, gate: Path) -> None:
     cluster.run("submit", "--job", waiting_job)
 
 
+@pytest.mark.slow
 def test_a_client_joins_gets_work_and_hands_it_back(cluster: TokenCluster, gate: Path) -> None:
     """Six tasks share two slots. A second client takes some of them, and they are reassigned when it leaves."""
     job_id = submit_detached(cluster, tasks=6, gate=str(gate))

@@ -95,6 +95,7 @@ def test_a_given_grace_time_covers_a_tunnel_that_closes_during_a_map(site):
         assert [(each[0], len(each)) for each in (first, *results)] == [(number, 2_000_000) for number in range(40)]
 
 
+@pytest.mark.slow
 def test_the_outputs_of_a_job_are_fetched(site, tmp_path):
     (tmp_path / "text").write_text("one port one port one\n")
     site.cluster.command("submit", "wordcount", str(tmp_path / "text"), "--name", "words", "--detach")

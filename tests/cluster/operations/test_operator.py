@@ -98,6 +98,7 @@ def popen(cluster: TokenCluster, *command: str, **options: Any) -> subprocess.Po
     return process
 
 
+@pytest.mark.slow
 def test_status_and_why_say_what_runs_and_what_is_queued_behind_it(cluster: TokenCluster) -> None:
     gate = cluster.folder / "gate"
     cluster.command("submit", "plan.py", "--name", "ended")

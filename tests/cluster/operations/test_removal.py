@@ -49,6 +49,7 @@ def marks(*paths, among=("program", "input", "first", "second", "upload", "varia
     return found
 
 
+@pytest.mark.slow
 def test_the_clients_delete_a_removed_job_even_if_they_were_down(cluster, tmp_path):
     busy, idle = (cluster.folder / name / "data" for name in cluster.clients)
     (tmp_path / "job.py").write_text(PROGRAM)

@@ -61,6 +61,7 @@ def test_calls_get_the_named_variables_and_only_pip_gets_the_index(site):
         assert executor.submit(look).result(TIMEOUT_S) == ("here", ["27000@here", "the-id", None, None, None])
 
 
+@pytest.mark.slow
 def test_the_nodes_of_a_mapreduce_job_get_them_and_keep_their_outputs_on_the_scratch(site, tmp_path):
     (tmp_path / "job.py").write_text(JOB)
     (tmp_path / "input").write_text("one line\n")

@@ -30,7 +30,7 @@ def never_release(rules: Any, *others: Any) -> Any:
     return decide(replace(rules, idle_s=1e9), *others)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "bug", "checkers"),
     [

@@ -11,7 +11,7 @@ from tasksprint.selftest.scenarios.executor_cluster import ExecutorCluster
 from tasksprint.sim.lockstep.guest_process import SERVER
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [*KINDS, NAMED, OUTPUTS])
 def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     outcome = run_seed(3, about=(EXECUTOR, kind))
@@ -19,7 +19,7 @@ def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     assert outcome.counters["attempt started"] > 5
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_script_uploads_its_data_although_the_clients_have_a_firewall():
     for seed in range(19, 60, 8):  # These have a firewall. Whether a run needs a relay depends on its schedule.
         outcome = run_seed(seed, build=ExecutorCluster)

@@ -72,7 +72,7 @@ def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expect
     assert set(MISTAKES.iterdir()) == before
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path):
     files = {"script.py": CORRECT, "squares.py": "def square(x): return x * x", "data.txt": "data"}
     for name, text in files.items():
@@ -191,7 +191,7 @@ with tasksprint.Executor() as executor:
     return folder / "script.py"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_result_that_depends_on_a_workers_process_id_does_not_pass(tmp_path):
     found = sim(with_calls(tmp_path, "return os.getpid() * number"), "--seeds", 1)
     assert (found.returncode, "even without faults" in found.stderr) == (1, True)

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.integration
 LARGE = 100_000  # A state of this size is saved on two clients, and not in the log.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, LARGE])
 def test_only_the_interrupted_call_runs_again_after_a_save(simulate, padding):
     def script(ex, padding):
@@ -63,6 +64,7 @@ def test_a_seed_counts_although_the_script_holds_the_function_that_sets_it(simul
     simulate(script, {})
 
 
+@pytest.mark.slow
 def test_an_awaited_call_takes_one_task_if_it_and_the_state_are_small(simulate):
     def script(ex):
         def count_tasks(method, *arguments):
@@ -144,6 +146,7 @@ def test_an_unpicklable_object_replays_its_changes_with_their_seeds(simulate):
     assert events[middle + 1 :] == [*(name for name in events[:middle] if name != "get"), "get"]
 
 
+@pytest.mark.slow
 def test_an_argument_is_the_same_in_a_replay_even_if_its_call_is_not_deterministic(simulate):
     def script(ex):
         counter = ex.options(saves="periodic").actor(Locked)
@@ -157,6 +160,7 @@ def test_an_argument_is_the_same_in_a_replay_even_if_its_call_is_not_determinist
     assert simulate(script, {"answered": crash("created")}).count("created") == 2
 
 
+@pytest.mark.slow
 def test_a_replay_that_differs_fails_only_its_actor(simulate):
     def script(ex):
         here = ex.options(cores=0, labels=["client-1"], saves="periodic")
@@ -173,6 +177,7 @@ def test_a_replay_that_differs_fails_only_its_actor(simulate):
     simulate(script, {"answered": kill_nodes("client-1")})
 
 
+@pytest.mark.slow
 def test_a_call_that_times_out_has_no_effect_and_is_not_retried(simulate):
     def script(ex):
         class Slow(Counter):
@@ -189,6 +194,7 @@ def test_a_call_that_times_out_has_no_effect_and_is_not_retried(simulate):
     assert simulate(script, {}).count("10") == 1
 
 
+@pytest.mark.slow
 def test_a_large_state_gets_a_new_copy_when_one_is_lost(simulate):
     def script(ex):
         event("began")
@@ -219,6 +225,7 @@ def test_a_slow_call_is_answered_once_its_large_state_has_a_copy(simulate):
     assert simulate(script, {"answered": crash("created")}) == ["created", "slow", "answered", "1"]
 
 
+@pytest.mark.slow
 def test_calls_that_wait_for_later_ones_survive_their_machine(simulate):
     def script(ex):
         class Mailbox:
@@ -242,6 +249,7 @@ def test_calls_that_wait_for_later_ones_survive_their_machine(simulate):
     assert simulate(script, {"b": crash("b")}) == ["created", "a", "b", "a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_a_large_state_can_be_saved_on_a_single_client(simulate):
     def script(ex):
         counter = ex.actor(Counter, padding=LARGE)
@@ -254,6 +262,7 @@ def test_a_large_state_can_be_saved_on_a_single_client(simulate):
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_drained_client_finishes_the_running_call_and_hands_over_its_actor(simulate):
     def script(ex):
         counter = ex.actor(Counter, padding=LARGE)
@@ -297,6 +306,7 @@ def test_a_pool_fails_if_it_loses_the_changes_of_an_actor(simulate):
     simulate(script, {"answered": crash("1")})
 
 
+@pytest.mark.slow
 def test_a_call_whose_machine_dies_changes_the_actor_once(simulate):
     def script(ex):
         def add_twice(counter):
@@ -344,6 +354,7 @@ def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(simulate):
     simulate(script, {"answered": [kill_nodes("client-1"), kill_nodes("client-2")]}, clients=2, slots=2)
 
 
+@pytest.mark.slow
 def test_a_retry_after_an_exception_makes_its_calls_again(simulate):
     def script(ex):
         def add_until_two(counter):
@@ -360,6 +371,7 @@ def test_a_retry_after_an_exception_makes_its_calls_again(simulate):
     assert simulate(script, {"got 2": crash("got 2")}, slots=2).count("got 2") == 2
 
 
+@pytest.mark.slow
 def test_a_rerun_that_sends_other_arguments_fails_even_if_it_does_not_read_the_answer(simulate):
     def script(ex):
         def measure(counter):

@@ -29,6 +29,7 @@ def draw():
     return random.random()
 
 
+@pytest.mark.slow
 def test_a_call_runs_again_when_its_machine_dies(simulate):
     def script(ex):
         logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(9))
@@ -58,6 +59,7 @@ def test_clients_that_stall_again_and_again_fail_no_call(simulate):
     simulate(script, {f"{turn} {client}": stall(f"client-{client}", 7) for turn in range(3) for client in (1, 2, 3)})
 
 
+@pytest.mark.slow
 def test_a_call_that_kills_its_machines_fails_and_spares_the_others(simulate):
     def script(ex):
         def deadly(path):
@@ -84,6 +86,7 @@ def test_a_test_fails_if_its_script_does_or_its_fault_never_happens(simulate):
         simulate(script, {"never": crash("client-1")}, expected=1)
 
 
+@pytest.mark.slow
 def test_nested_calls_are_distributed_over_the_cluster(simulate):
     def script(ex):
         def outer():
@@ -99,6 +102,7 @@ def test_nested_calls_are_distributed_over_the_cluster(simulate):
     simulate(script, {}, clients=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["outer", "inner", LEADER])
 def test_nested_calls_survive_the_loss_of_a_machine(simulate, victim):
     def script(ex):
@@ -132,6 +136,7 @@ def test_a_waiting_call_continues_after_its_client_was_declared_dead(simulate):
     simulate(script, {"inner": stall("outer", 7)}, clients=2)
 
 
+@pytest.mark.slow
 def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(simulate):
     def script(ex):
         def slow_at_150(number):
@@ -146,6 +151,7 @@ def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(simulate):
     assert simulate(script, {"nearly done": crash("nearly done")}, clients=2).count("slow") > 1
 
 
+@pytest.mark.slow
 def test_checkpoints_and_reports_survive_a_killed_client(simulate):
     def script(ex):
         def train():
@@ -165,6 +171,7 @@ def test_checkpoints_and_reports_survive_a_killed_client(simulate):
     simulate(script, {"copied": crash("copied")}, clients=2)
 
 
+@pytest.mark.slow
 def test_a_call_and_its_reports_survive_the_leader(simulate):
     def script(ex):
         def work():
@@ -199,6 +206,7 @@ def test_items_arrive_before_a_later_slow_one_and_survive_a_failure(simulate, fa
     assert simulate(script, {"received": fault("pausing")}) == ["pausing", "pausing", "received", "pausing"]
 
 
+@pytest.mark.slow
 def test_a_generator_that_yields_other_items_after_a_failure_fails_its_stream(simulate):
     def script(ex):
         stream = ex.stream(pausing, time.time_ns)
@@ -211,6 +219,7 @@ def test_a_generator_that_yields_other_items_after_a_failure_fails_its_stream(si
     simulate(script, {"received": kill_nodes("pausing")})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("clients", "slots"), [(3, 4), (1, 3)])
 def test_calls_keep_all_slots_busy_and_start_once(simulate, clients, slots):
     def script(ex, workers):

@@ -23,6 +23,7 @@ def go_leased(method, *arguments):
     raise AssertionError("no call has bypassed the log")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [
@@ -66,6 +67,7 @@ def test_an_interrupted_call_takes_effect_once_and_is_reported(simulate, fault):
     assert simulate(script, {"10": fault("10")}).count("10") == 2
 
 
+@pytest.mark.slow
 def test_a_call_that_needs_a_step_after_all_runs_once(simulate):
     def script(ex):
         class Changing(Counter):
@@ -135,6 +137,7 @@ def test_named_actors_and_those_with_limits_keep_the_log(simulate):
     simulate(script, {})
 
 
+@pytest.mark.slow
 def test_an_actor_that_goes_back_to_its_last_save_keeps_its_direct_calls(simulate):
     def script(ex):
         class Stamped(Counter):

@@ -28,6 +28,7 @@ def leased(ex, work, *arguments):
     raise AssertionError("no call has bypassed the log")
 
 
+@pytest.mark.slow
 def test_a_loop_needs_one_task_for_many_calls(simulate):
     def script(ex):
         leased(ex, int).result()
@@ -39,6 +40,7 @@ def test_a_loop_needs_one_task_for_many_calls(simulate):
     simulate(script, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [crash("first"), *(pytest.param(it, marks=pytest.mark.slow) for it in OTHER_FAULTS)])
 def test_an_answered_call_never_runs_again_and_can_be_an_argument(simulate, fault):
     def script(ex):
@@ -53,6 +55,7 @@ def test_an_answered_call_never_runs_again_and_can_be_an_argument(simulate, faul
     assert simulate(script, {"answered": fault}, coordinators=3) == ["first", "answered"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 100_000])
 @pytest.mark.parametrize("faults", [{}, {"saved": crash("saved")}])
 def test_a_call_starts_once_or_resumes_from_its_checkpoint(simulate, faults, size):
@@ -120,6 +123,7 @@ def test_later_calls_do_not_overtake_one_whose_lease_has_ended(simulate):
     assert simulate(script, {}, clients=1) == ["first", "second"]
 
 
+@pytest.mark.slow
 def test_a_loop_leaves_its_only_slot_to_another_job(simulate):
     def script(ex):
         with tasksprint.Executor("simulated:1") as other:

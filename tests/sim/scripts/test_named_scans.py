@@ -63,6 +63,7 @@ def test_the_calls_run_without_the_machine_that_got_their_data(simulate, faults)
     assert events[-1] == "morning"
 
 
+@pytest.mark.slow
 def test_the_calls_are_lost_with_the_planted_bug_that_one_copy_counts_as_safe(simulate, monkeypatch):
     monkeypatch.setattr(second_copies, "is_safe", lambda holders, machines: True)
     with pytest.raises(AssertionError, match="prerequisite_"):
@@ -88,6 +89,7 @@ def test_a_finished_call_does_not_run_again_when_its_machine_is_lost(simulate):
     assert simulate(script, {"night": crash("computed")}) == ["computed", "night"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0, 0.05, 0.2])
 def test_the_script_sends_its_data_again_if_the_only_copy_is_lost_while_it_leaves(simulate, after_s):
     def script(ex, after_s):
@@ -105,6 +107,7 @@ def test_the_script_sends_its_data_again_if_the_only_copy_is_lost_while_it_leave
     simulate(script, {"leaving": crash("client-1"), "gone": crash("client-2")}, after_s=after_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"limit": ("db", 5)}], ids=["without the script", "with its own limit"])
 def test_max_workers_holds(simulate, options):
     def script(ex, options):
@@ -119,6 +122,7 @@ def test_max_workers_holds(simulate, options):
     assert max(events[:end].count("+") - events[:end].count("-") for end in range(len(events))) == 2
 
 
+@pytest.mark.slow
 def test_the_script_fails_if_no_second_machine_takes_its_data(simulate, monkeypatch):
     def script(ex):
         from tasksprint.executor.runtime.unread_failures import unreported

@@ -17,6 +17,7 @@ def talk(name):
     print(name)
 
 
+@pytest.mark.slow
 def test_output_survives_a_client_that_stalls_before_the_script_has_read_it(simulate):
     def script(ex):
         sys.stderr = shown = io.StringIO()
