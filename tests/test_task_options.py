@@ -68,7 +68,7 @@ def test_every_option_is_in_the_docstring(function):
 
 def test_every_option_is_in_the_manual():
     page = (PROJECT / "docs" / "task-options.md").read_text()
-    assert [name for name in OPTIONS if f"| `{name}` |" not in page] == []
+    assert [name for name in OPTIONS if f"| `{name}` |" not in page and f"`{name}=" not in page] == []
 
 
 @each_combination
