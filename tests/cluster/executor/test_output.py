@@ -38,7 +38,8 @@ def test_each_stream_arrives_as_it_was_written_before_the_result(ex, capfdbinary
 
 
 def test_no_line_of_a_map_or_of_a_large_output_is_lost_or_doubled(ex, capfd):
-    list(ex.map(print, range(2_000)))
+    # With PYTHONUNBUFFERED, `print` writes its newline separately, and lines of two workers merge as they do in a pool.
+    list(ex.map(lambda number: sys.stdout.write(f"{number}\n"), range(2_000)))
     assert sorted(map(int, capfd.readouterr().out.split())) == list(range(2_000))
     ex.submit(lambda: [print(number, "x" * 10_000) for number in range(1_200)] and None).result()
     assert capfd.readouterr().out == "".join(f"{number} {'x' * 10_000}\n" for number in range(1_200))
