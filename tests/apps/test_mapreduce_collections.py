@@ -21,7 +21,7 @@ def length(text):
     return len(text)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_per_item_operations_keep_the_input_order(read, texts):
     folder, lines = texts
     found = read(folder).filter(lambda line: "the" in line).flat_map(words).map(lambda word: (word, {len(word)}))

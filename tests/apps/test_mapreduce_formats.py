@@ -29,7 +29,7 @@ def encoded_rows(form):
     return b"".join(map(msgpack.packb, ROWS))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", PACKED)
 @pytest.mark.parametrize("form", ["csv", "jsonl", "msgpack"])
 def test_format_and_compression_are_inferred_from_the_file_name(run, tmp_path, form, compression):

@@ -78,7 +78,7 @@ def parquet_rows(files):
     return [row for part in parts for row in part.to_pylist()]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(st.lists(st.tuples(texts.map("k".__add__), texts.map("{}v".format)), max_size=4))
 @quick
 def test_text_reads_back_or_gets_a_warning(pairs):

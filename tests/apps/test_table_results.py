@@ -226,6 +226,7 @@ def test_the_advice_for_writing_a_join_as_parquet_works(read, tmp_path):
     assert table_in(files).to_pylist() == [{"k": 1, "n": 10, "c": "x"}]
 
 
+@pytest.mark.slow
 @in_cluster
 @pytest.mark.usefixtures("compiled")
 @pytest.mark.parametrize(
@@ -275,6 +276,7 @@ def test_reduce_by_key_accepts_any_order_of_collected_values(read, tmp_path):
     assert not read.warnings
 
 
+@pytest.mark.slow
 @in_cluster
 @pytest.mark.usefixtures("compiled")
 def test_reduce_by_key_fails_after_a_join_and_ignores_a_group_of_nulls(read, tmp_path):

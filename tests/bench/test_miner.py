@@ -14,7 +14,7 @@ from tasksprint.native import nonce
 COMMAND = [sys.executable, "-m", "tasksprint", "bench", "miner", "--bare", "--rounds", "1", "--seconds", "0.1"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_benchmark_names_the_processor_and_the_rate_of_every_kernel(tmp_path):
     lines = subprocess.run(COMMAND, cwd=tmp_path, capture_output=True, text=True, check=True).stdout.splitlines()
     assert lines[0] == f"processor: {processor_kind()}"

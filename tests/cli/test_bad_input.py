@@ -224,7 +224,7 @@ def test_a_bad_tasksprint_toml_is_reported(
 TWO = PROGRAM + "class T(Scheduler):\n    def init(self, args): self.finish('the second')\n"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_scheduler_class_can_be_selected_by_name(tmp_path: Path) -> None:
     """The errors for a file with no scheduler, or with two and no name, are tested in tests/sdk."""
     (tmp_path / "program.py").write_text(TWO)

@@ -33,6 +33,7 @@ def test_a_log_gives_the_state_that_its_release_had(version):
             assert replay(log, start).digest == log.digest, CHANGED
 
 
+@pytest.mark.slow
 def test_coordinators_upgraded_from_0_1_agree_whichever_snapshot_they_started_from():
     for log in logs.read(GOLDEN / "0.1" / "logs.xz"):
         replay(log, 0)

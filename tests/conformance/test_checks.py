@@ -162,7 +162,7 @@ def test_good_schedulers_pass(tmp_path: Path, name: str, real: bool) -> None:
     assert not failures(scheduler(tmp_path, name, real=real))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "found"),
     [

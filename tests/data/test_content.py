@@ -79,7 +79,7 @@ def test_a_zip_archive_of_one_file_is_read_in_the_format_of_that_file(tmp_path):
     assert read(saved(tmp_path / "export.zip", data), split=50).items == [{"a": "1"}]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"], ids=["LF", "CRLF", "CR"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 def test_encodings_and_line_ends_give_the_same_items(tmp_path, encoding, end):

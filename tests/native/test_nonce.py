@@ -192,7 +192,7 @@ def test_a_set_stop_byte_prevents_the_search(kernel):
     assert nonce.search(HEADER, 0, 1 << 32, 0, kernel=kernel, stop=bytearray(b"\x01")) == ([], 0)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [0, 1 << 256], ids=["no hits", "all hits"])
 def test_another_thread_can_stop_a_search(kernel, target):
     """The search releases the GIL, so this thread can set the flag, and it ends soon afterwards."""

@@ -161,7 +161,7 @@ def test_the_debt_survives_a_restart_and_a_snapshot() -> None:
     assert not any(isinstance(record, Owes) for record in paid.acceptor.compact(0))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_two_lost_disks_of_three_are_not_mistaken_for_a_first_start() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)

@@ -148,6 +148,7 @@ def test_a_pin_of_the_scripts_version_is_not_given_up_for_another_requirement(ca
         call("pass", ["arrays==1.26", "modern"])
 
 
+@pytest.mark.slow
 def test_a_package_from_a_path_is_copied_and_never_taken_from_the_index(call):
     both("sampler", "1", "own")
     (install("script", "own", "1") / "direct_url.json").write_text(json.dumps({"url": "file:///a", "dir_info": {}}))
@@ -157,6 +158,7 @@ def test_a_package_from_a_path_is_copied_and_never_taken_from_the_index(call):
     assert call("import own; print(own.VERSION)") == "1"
 
 
+@pytest.mark.slow
 def test_a_namespace_and_a_plugin_of_an_imported_package_are_found(call):
     both("first", "1", code={"space/first/__init__.py": ""})
     both("second", "1", code={"space/second.py": ""})

@@ -131,7 +131,7 @@ def test_invalid_status_queries_get_an_error_response(lone: SingleCoordinator, t
     lone.serves()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["status", "client"])
 def test_a_wrong_secret_or_cluster_name_is_reported(command: str, lone: SingleCoordinator, tmp_path: Path) -> None:
     wrong = tmp_path / "wrong"

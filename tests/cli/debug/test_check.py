@@ -52,7 +52,7 @@ def test_the_command_in_the_readme_of_the_shell_node_works(checked: Check, monke
     assert "tasks lines, matches, matching, total" in checked(*words)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_file_is_checked_without_the_files_next_to_it(checked: Check, tmp_path: Path) -> None:
     (tmp_path / "both.py").write_text(SCHEDULER + NODE)
     assert "pieces half" in checked("check-node", "both.py", "--task", "half", "--args", '{"n": 4}')

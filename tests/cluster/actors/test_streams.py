@@ -14,6 +14,7 @@ from tasksprint import ActorFailed, CallFailed, Executor
 from tasksprint.executor.actors import watcher
 
 
+@pytest.mark.slow
 def test_a_stream_yields_its_items_and_then_the_exception(ex):
     assert list(ex.stream(count, ex.submit(abs, -3_000))) == list(range(3_000))
     stream = ex.stream(failing)

@@ -121,6 +121,7 @@ def test_files_are_named_from_the_workdir(cluster, tmp_path, tmp_path_factory):
     assert run_map(cluster, "--wd", "{}", "cat * # {}", ":::", "b").stdout == "other\n"
 
 
+@pytest.mark.slow
 def test_patterns_and_named_hidden_files_are_found(cluster, tmp_path):
     (tmp_path / "in").mkdir()
     for name in ("in/ref.1", "in/ref.2", ".hidden"):

@@ -101,6 +101,7 @@ def test_the_callers_cache_holds_real_values_after_a_failure(executor):
     assert cache == {"a": 1, "b": 2}
 
 
+@pytest.mark.slow
 def test_a_constant_that_many_tasks_use_is_sent_once():
     class Counted:
         pickled = 0
@@ -424,6 +425,7 @@ def test_bag_groupby_keeps_all_items(inputs, outputs, monkeypatch):
     assert dict(groups.compute()) == {key: list(range(key, 100, 7)) for key in range(7)}
 
 
+@pytest.mark.slow
 def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bundles, monkeypatch):
     monkeypatch.setattr("tasksprint.executor.dask.results.LIMIT", 1e6)  # A bundle that stops would be sent again.
     frame = pandas.DataFrame({"key": numpy.arange(400_000), "value": 1})
@@ -673,6 +675,7 @@ def test_higher_priorities_run_first(executor):
 # --- errors and interrupts --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expected", [ZeroDivisionError, KeyboardInterrupt])
 def test_an_error_or_an_interrupt_stops_the_graph(executor, shared, expected):
     """The failing task is an intermediate one. All other tasks would run for longer than the test's timeout."""

@@ -223,6 +223,7 @@ def test_large_array_results_are_writable(executor):
     assert array[:2].tolist() == [5, 1]
 
 
+@pytest.mark.slow
 def test_random_numbers_depend_on_the_seed_and_the_call_number(single_worker):
     def draw(_):
         return random.random(), numpy.random.random(), numpy.random.default_rng().random()

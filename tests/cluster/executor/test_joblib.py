@@ -204,6 +204,7 @@ def test_loops_that_share_a_backend_are_independent():
         assert list(numbers) == list(range(1, 50))
 
 
+@pytest.mark.slow
 def test_the_address_may_be_a_cluster():
     with tasksprint.Cluster.local(slots=1) as cluster, parallel_config("tasksprint", address=cluster):
         assert Parallel()(delayed(abs)(-number) for number in range(3)) == [0, 1, 2]

@@ -28,6 +28,7 @@ def meet(folder, name, count=2):
     return os.getpid()
 
 
+@pytest.mark.slow
 def test_the_outer_call_starts_once_and_its_nested_calls_use_all_slots(executor, tmp_path):
     def outer():
         (tmp_path / "started").touch(exist_ok=False)

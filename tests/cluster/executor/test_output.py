@@ -25,6 +25,7 @@ def ex(where):
         yield executor
 
 
+@pytest.mark.slow
 def test_each_stream_arrives_as_it_was_written_before_the_result(ex, capfdbinary):
     def write():
         print("print")
@@ -90,6 +91,7 @@ def test_a_pool_prints_too(where, capfd):
     assert capfd.readouterr() == ("", "last\n")
 
 
+@pytest.mark.slow
 def test_records_reach_the_handlers_of_the_script_at_its_levels(where, capfd, caplog):
     def log(text):
         logging.getLogger("study").info("%s %d", text, len(text), extra={"row": 7})

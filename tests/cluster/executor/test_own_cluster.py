@@ -34,6 +34,7 @@ def as_long_running(cluster):
     return {"address": cluster.address, "cluster": cluster.name, "secret_file": cluster.secret_file}
 
 
+@pytest.mark.slow
 def test_calls_run_in_the_directory_of_the_script(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("given").write_text("42")
@@ -123,6 +124,7 @@ def test_an_ended_job_still_shows_its_failed_calls(cluster):
     assert re.search(r"1 of 2 calls failed \(call 1 \(int\) raised ValueError", cluster.job(job.id).why())
 
 
+@pytest.mark.slow
 def test_a_timeline_says_that_a_client_has_left():
     with Cluster.local(clients=2, slots=1) as cluster, Executor(cluster) as ex:
         ex.submit(int).result()

@@ -170,6 +170,7 @@ def test_files_that_do_not_work_on_the_machine_are_no_import_error(lab, name, re
     assert re.search(reason, output) and output.endswith("requirements=[]")
 
 
+@pytest.mark.slow
 def test_a_mapreduce_job_gets_the_scripts_versions(lab):
     assert run(lab, "print(*dict(ex.mapreduce('study.py', map=words)))") == ("7", "")
 

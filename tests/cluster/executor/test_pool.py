@@ -66,6 +66,7 @@ def test_a_chunksize_of_zero_is_refused(pool, method):
         getattr(pool, method)(square, [1], 0)
 
 
+@pytest.mark.slow
 def test_a_pool_cannot_be_pickled_or_created_in_a_worker(pool):
     with pytest.raises(NotImplementedError):
         pickle.dumps(pool)

@@ -171,6 +171,7 @@ with announced("mine", ["127.0.0.1:1"], "secret"):
         assert own_clusters() == [] and not list(tmp_path.glob("running/*/*"))
 
 
+@pytest.mark.slow
 def test_the_dashboard_says_that_the_script_has_ended_and_stops_quietly(tmp_path, monkeypatch):
     pytest.importorskip("uvicorn")
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))

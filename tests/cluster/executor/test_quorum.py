@@ -69,6 +69,7 @@ def test_a_local_executor_refuses_a_quorum():
         executor.options(replicas=2, quorum=2)
 
 
+@pytest.mark.slow
 def test_a_result_cached_without_a_quorum_does_not_satisfy_a_quorum(with_executor, tmp_path):
     def read(path):
         return path.read_text()

@@ -122,6 +122,7 @@ def test_a_named_script_ends_once_the_cluster_has_its_calls_and_their_data(on_cl
     run_in_thread(on_cluster, scenario)
 
 
+@pytest.mark.slow
 def test_max_workers_limits_concurrent_calls(on_cluster):
     def scenario(address, options, start):
         with Executor(address, max_workers=1, **options) as executor:
@@ -144,6 +145,7 @@ def test_a_local_cluster_resumes_from_its_data_directory(tmp_path):
         )
 
 
+@pytest.mark.slow
 def test_a_call_is_replayed_from_the_data_directory_with_its_modules(tmp_path):
     # The script has a process of its own, because this one has imported more code than a replay can recover.
     padding = "\n".join(f"VALUE_{number} = {number**5}" for number in range(200))  # Too much to send inside the call.

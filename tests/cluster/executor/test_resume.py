@@ -303,6 +303,7 @@ def test_only_the_owner_can_read_the_record_and_a_damaged_result_is_computed_aga
     assert (run(large), len(os.listdir("done/large"))) == (([1, 100_000], ["ones"]), 1)
 
 
+@pytest.mark.slow
 def test_a_damaged_or_later_record_and_a_directory_of_other_files_are_refused_and_kept():
     run(large)
     with closing(sqlite3.connect("done/calls.db")) as db:

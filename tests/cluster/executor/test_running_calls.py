@@ -147,6 +147,7 @@ def test_a_retry_resumes_from_the_last_checkpoint_and_repeats_no_report(executor
     assert future.reports == [{"epoch": epoch} for epoch in range(5)]
 
 
+@pytest.mark.slow
 def test_a_retry_without_a_checkpoint_starts_its_reports_again(executor, tmp_path):
     is_first = once(tmp_path)
 

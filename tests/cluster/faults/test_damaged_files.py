@@ -60,6 +60,7 @@ def test_a_worker_that_has_mapped_a_damaged_file_is_replaced(cluster):
         assert list(executor.map(lambda _: int(os.kept_table.sum()), range(20), timeout=TIMEOUT_S)) == [SIZE] * 20
 
 
+@pytest.mark.slow
 def test_a_call_never_sees_a_damaged_argument(cluster):
     seen = cluster.shared / "seen"
 

@@ -63,6 +63,7 @@ def test_revoke_says_when_it_may_not_have_the_intended_effect(cluster: TokenClus
     assert "is for cluster 'other'" in cluster.command("token", "revoke", foreign, code=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("daemon", ["client", "coordinator"])
 def test_a_second_daemon_does_not_change_a_directory_that_is_in_use(cluster: TokenCluster, daemon: str) -> None:
     name = "a" if daemon == "coordinator" else "busy"
@@ -76,6 +77,7 @@ def test_a_second_daemon_does_not_change_a_directory_that_is_in_use(cluster: Tok
     assert (cluster.folder / name / "member.json").read_bytes() == before
 
 
+@pytest.mark.slow
 def test_a_revoked_client_exits_for_good_and_can_join_with_a_new_token(cluster: TokenCluster) -> None:
     token, words = new_token(cluster), ["client", "--data-dir", "lost", "--listen", "127.0.0.1:0"]
     cluster.start("lost", *words, "--join", token)

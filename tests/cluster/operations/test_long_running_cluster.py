@@ -251,6 +251,7 @@ def test_a_client_joins_gets_work_and_hands_it_back(cluster: TokenCluster, gate:
     assert again.wait(TIMEOUT_S) == 0
 
 
+@pytest.mark.slow
 def test_a_drained_client_hands_its_results_to_other_clients(cluster: TokenCluster, gate: Path) -> None:
     process, name = start_client(cluster, "second")
     other = next(each for each in client_ids(cluster) if each != name)

@@ -85,6 +85,7 @@ def test_a_call_sees_only_its_own_gpu_even_if_the_executor_sets_the_variable(tmp
         assert executor.submit(os.getenv, "CUDA_VISIBLE_DEVICES").result() == "4,5"
 
 
+@pytest.mark.slow
 def test_a_host_offers_what_slurm_gave_it(tmp_path):
     given = {"CUDA_VISIBLE_DEVICES": "2", "SLURM_CPUS_ON_NODE": "1", "SLURM_MEM_PER_CPU": "500"}
     (tmp_path / "nvidia-smi").write_text('#!/bin/sh\nfor n in 0 1 2 3; do echo "GPU $n: A100 (UUID: GPU-$n)"; done\n')

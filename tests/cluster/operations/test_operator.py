@@ -116,6 +116,7 @@ def test_status_and_why_say_what_runs_and_what_is_queued_behind_it(cluster: Toke
     assert "behind 1 task of job hog" in text and platform.python_version() in text
 
 
+@pytest.mark.slow
 def test_logs_shows_escape_sequences_as_text_only_on_a_terminal(cluster: TokenCluster) -> None:
     cluster.command("submit", "plan.py", "--name", "loud")
     reader, terminal = pty.openpty()

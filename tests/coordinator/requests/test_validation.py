@@ -132,7 +132,7 @@ def kept(count: int) -> list[Held]:
     return [Held("0" * 32, [(70_000 + number, 1, b"d" * 16)]) for number in range(count)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_no_log_entry_exceeds_a_frame() -> None:
     pending = ProposalQueue()
     operations = [Register(f"c{number}", 1, "10.0.0.1:7000", 8, [], kept(25_000)) for number in range(3)]

@@ -173,7 +173,7 @@ for number in range(4):
     assert (found.returncode, "no fault was tried: random delays alone made no difference" in found.stderr) == (2, True)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_script_without_any_output_does_not_pass(tmp_path):
     (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(abs, 1).result()")
     found = sim(tmp_path / "script.py", "--from-seed", 0)
@@ -231,7 +231,7 @@ with tasksprint.Executor() as executor:
     assert "actor " not in report
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_script_that_reads_its_input_is_told_that_there_is_none(tmp_path):
     (tmp_path / "script.py").write_text("from tasksprint import Executor\ninput()")
     assert "standard input is empty" in sim(tmp_path / "script.py").stderr

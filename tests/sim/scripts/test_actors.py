@@ -86,6 +86,7 @@ def test_an_awaited_call_takes_one_task_if_it_and_the_state_are_small(simulate):
     assert simulate(script, {"answered": crash("created")}) == ["created", "1", "1", "answered", "10", "created"]
 
 
+@pytest.mark.slow
 def test_a_call_that_makes_the_state_large_is_saved_before_its_answer(simulate):
     def script(ex):
         class Growing(Counter):
@@ -102,6 +103,7 @@ def test_a_call_that_makes_the_state_large_is_saved_before_its_answer(simulate):
     assert simulate(script, {"answered": crash("created")}) == ["created", "1", "2", "answered", "0"]
 
 
+@pytest.mark.slow
 def test_a_call_succeeds_although_saving_its_changes_ends_the_process(simulate):
     def script(ex):
         class Fragile(Counter):

@@ -77,6 +77,7 @@ def test_a_call_starts_once_or_resumes_from_its_checkpoint(simulate, faults, siz
     assert simulate(script, faults, size=size) == ["started", "saved", "resumed"][: 2 + len(faults)]
 
 
+@pytest.mark.slow
 def test_a_call_whose_client_dies_calls_an_actor_once(simulate):
     def script(ex):
         counter = ex.options(labels=["client-3"], cores=0).actor(Counter)

@@ -70,6 +70,7 @@ def test_the_calls_are_lost_with_the_planted_bug_that_one_copy_counts_as_safe(si
         simulate(submit_and_collect, {"loss 0": crash_holder}, losses=1)
 
 
+@pytest.mark.slow
 def test_a_finished_call_does_not_run_again_when_its_machine_is_lost(simulate):
     def script(ex):
         def large():

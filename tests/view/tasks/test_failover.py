@@ -88,7 +88,7 @@ def test_a_job_waits_for_its_only_healthy_client_to_recover(hiccup, seed):
     assert failures(stage) == []
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["start", "unfit", "unfit result", "disk"])
 @pytest.mark.parametrize("clients", [1, 3, 20])
 def test_tasks_that_run_nowhere_fail_after_few_attempts(kind, clients):
@@ -154,7 +154,7 @@ def wait_for_move(stage, limit_ms):
     return stage.actors["c1"].numbers() == [2]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["start", "unfit", "disk"])
 def test_a_waiting_task_tries_a_faulty_client_once_a_minute_without_using_a_retry(kind):
     stage = queued_after(kind)
