@@ -33,7 +33,7 @@ Process = subprocess.Popen[bytes] | ForkedProcess
 
 
 class Standbys:
-    """The script's end. `stop` must be called in the end."""
+    """The script's end. It must be stopped, whether or not its processes have been taken."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._command = [*inheritance.python(), "-m", "tasksprint"]
@@ -68,9 +68,11 @@ class Standbys:
         program, words = command[: len(self._command)], command[len(self._command) :]
         if (process := self._waiting.pop(words[0], None)) is None:
             return None
-        needed = {inheritance.FORKED_MODULE: self._variables[inheritance.FORKED_MODULE]} if words[0] != "client" else {}
-        if program == self._command and self._variables.items() <= {**needed, **variables}.items():
-            further = {name: value for name, value in variables.items() if name not in self._variables}
+        inherited = dict(self._variables)
+        if words[0] == "coordinator":  # The client has consumed this variable before the fork.
+            del inherited[inheritance.FORKED_MODULE]
+        if program == self._command and inherited.items() <= variables.items():
+            further = {name: value for name, value in variables.items() if name not in inherited}
             line = json.dumps([words, folder, further]).encode() + b"\n"
             assert process.stdin is not None
             with suppress(OSError):
@@ -107,7 +109,7 @@ def _end(process: Process) -> None:
 
 
 def fork_coordinator() -> bool:
-    """Return whether this is the coordinator's process."""
+    """Fork, unless a startup hook has started a thread. Return whether this is the coordinator's process."""
     from tasksprint.sdk import forking
 
     streams = [*map(int, sys.argv[-1].removeprefix(OPTION).split(","))]
