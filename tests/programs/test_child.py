@@ -11,14 +11,16 @@ from pathlib import Path
 import pytest
 from tests.loops import Play
 from tests.programs.witness import Watched, gone
-from tests.waiting import TIMEOUT_S
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.apps.commands.spawn import Spawner
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB
+from tasksprint.programs import child as child_module
 from tasksprint.programs.child import StartError, describe_exit
 from tasksprint.programs.inherited import clean_environment
 from tasksprint.programs.processes import Processes
 from tasksprint.programs.reaper import Reaper
+from tasksprint.sdk import inheritance
 
 
 def test_stdin_and_stdout_carry_large_data_unchanged(play: Play, processes: Processes, tmp_path: Path) -> None:
@@ -265,6 +267,35 @@ def test_a_pause_leaves_output_in_the_pipe(play: Play, processes: Processes, tmp
         for each in (child, marker):
             each.child.kill()
             await each.has("exit")
+
+    play(scenario())
+
+
+def test_text_that_is_printed_during_a_read_follows_the_reply_before_it(play, processes, tmp_path, monkeypatch):
+    program = f"""
+import os, sys
+printed = int(os.environ[{inheritance.PRINTED!r}])
+os.write(printed, b"first")
+sys.stdin.readline()
+os.write(1, b"reply")
+os.write(printed, b"second")
+open("written", "w")
+"""
+
+    async def scenario():
+        command = [sys.executable, "-c", program]
+        watched = Watched(command, tmp_path, processes, on_printed=lambda data: watched.record(data))
+
+        def read_late(*arguments):
+            monkeypatch.undo()
+            watched.child.write(b"\n")
+            watched.child.flush()
+            wait_until((tmp_path / "written").exists)
+            return child_module._read(*arguments)
+
+        monkeypatch.setattr(child_module, "_read", read_late)
+        await watched.has("exit")
+        assert watched.kinds() == [b"first", "output", b"second", "exit"]
 
     play(scenario())
 

@@ -13,13 +13,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import os
 import resource
 import select
 import shutil
 import signal
+import struct
 import subprocess
 import sys
+import termios
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -471,11 +474,16 @@ class ChildProcess:
             self._printed = self._close_reader(self._printed)
 
     def _read_after_output(self, descriptor: int) -> bytes | None:
+        """Read printed text, after the replies that the child has written before it.
+
+        Text that arrives meanwhile stays in the pipe, because it may follow a reply that has not been read.
+        """
+        (size,) = struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
         for _ in range(DRAIN_READS):
             if self._stdout < 0 or not self.has_output:
                 break
             self._read_output()
-        return _read(descriptor, PRINTED_BYTES)
+        return _read(descriptor, size or PRINTED_BYTES)
 
     def _closed_its_output(self) -> None:
         self.trouble = "it closed its output but kept running"
