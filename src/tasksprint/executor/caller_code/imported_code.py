@@ -28,6 +28,7 @@ from typing import Any, NamedTuple
 from tasksprint.pickling import bytecode, layout
 from tasksprint.pickling.by_value import CachedFunction
 from tasksprint.sdk.thread_frames import current_frames
+from tasksprint.worker.caller_code.user_code import hook_of
 
 
 class SourceFile(NamedTuple):
@@ -53,12 +54,13 @@ def _compiled(text: bytes, file: str) -> CodeType:
 
 
 def code_on_disk(name: str) -> CodeType | None:
-    """Return the code that a new import of an imported module would execute."""
+    """Return the code that a new import of an imported module would execute, before any import hook changes it."""
     with suppress(Exception):  # A loader need not have code.
         loader: Any = sys.modules[name].__loader__
         is_own = type(loader) is SourceFileLoader and loader.name == name
-        is_uncached = is_own and not os.path.exists(cache_from_source(loader.path))
-        return compiled(read_source(loader.path), loader.path) if is_uncached else loader.get_code(name)
+        # A hook's `get_code` could write its changed code into the ordinary bytecode cache.
+        is_read = hook_of(loader) or (is_own and not os.path.exists(cache_from_source(loader.path)))
+        return compiled(read_source(loader.path), loader.path) if is_read else loader.get_code(name)
     return None
 
 

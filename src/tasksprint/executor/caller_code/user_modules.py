@@ -36,7 +36,7 @@ from tasksprint.pickling.module_locations import (
     may_be_user_module,
 )
 from tasksprint.sdk.import_hook import is_complete
-from tasksprint.worker.caller_code.user_code import Archive, Module
+from tasksprint.worker.caller_code.user_code import Archive, Module, hook_of
 
 _code_of = attrgetter("__code__")
 
@@ -178,7 +178,8 @@ class UserModules:
             return ()
         paths = location.folders if location.folders is not None else (location.file,)
         self.packages[top] = tuple(path for path in paths if is_user_path(path, 0))
-        return [it for it in inside if type(getattr(sys.modules.get(it), "__loader__", None)) is SourceFileLoader]
+        loaders = {it: getattr(sys.modules.get(it), "__loader__", None) for it in inside}
+        return [name for name, it in loaders.items() if type(it) is SourceFileLoader or hook_of(it)]
 
     def _current(self, name: str, location: Location, known: _Imported | None) -> _Imported:
         if known is not None and not known.is_reloaded(name) and not known.is_patched():
@@ -197,5 +198,6 @@ class UserModules:
         self._changes += is_changed
         self.reloads += known is not None
         version = str(self._changes) if is_changed else ""
-        pinned, functions = Module(file, folders, marshal.dumps(code), version, {}), list(functions_of(module))
+        pinned = Module(file, folders, marshal.dumps(code), version, {}, hook_of(vars(module).get("__loader__")))
+        functions = list(functions_of(module))
         return _Imported(module, spec, code, pinned, functions, list(map(_code_of, functions)), added_functions(module))

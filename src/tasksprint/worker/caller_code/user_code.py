@@ -46,6 +46,7 @@ class Module(NamedTuple):
     # Identifies the version of the module's code. It is empty until the module changes during the life of the Executor.
     version: str
     constants: dict[str, bytes]  # Legacy: the marshalled values of changed constants, in calls of release 0.3.
+    hook: str = ""  # The `hook_of` its loader.
 
 
 class Archive(NamedTuple):
@@ -79,6 +80,34 @@ class _Loader(SourceFileLoader):
         with self._around():
             super().exec_module(module)
         _assign(module, self._pinned)
+
+
+def hook_of(loader: object) -> str:
+    """Return the name of a loader's class if that changes the code of source files, as typeguard's does, or else ""."""
+    kind = type(loader)
+    if issubclass(kind, _Loader) or not issubclass(kind, SourceFileLoader):
+        return ""
+    methods = "get_code", "get_data", "source_to_code"
+    return "" if all(getattr(kind, it) is getattr(SourceFileLoader, it) for it in methods) else kind.__qualname__
+
+
+class _HookedLoader(_Loader):
+    """Leaves a module to this process's instance of the import hook that has loaded it in the script."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        name, hook = self.name, self._pinned.hook
+        path = vars(sys.modules[name.rpartition(".")[0]])["__path__"] if "." in name else None
+        finders = (each for each in sys.meta_path if not type(each).__module__.startswith("tasksprint."))
+        loader: Any = next((spec.loader for each in finders if (spec := each.find_spec(name, path, None))), None)
+        if hook_of(loader) != hook:
+            raise ImportError(
+                f"the script has imported {name} through the import hook {hook}, which the workers lack: install it at "
+                "the top of a script with a __main__ guard, or in the package's __init__.py"
+            )
+        if compile(self.get_data(loader.path), self.path, "exec", dont_inherit=True) != self.get_code(name):
+            raise ImportError(f"{self.path} was edited after the script imported it through {hook}: restart the script")
+        with self._around():
+            loader.exec_module(module)
 
 
 def _assign(module: ModuleType, pinned: Module) -> None:
@@ -229,8 +258,8 @@ class UserCode:
         module = self.modules.get(name)
         if module is None:
             return None
-        file = self.paths.local(module.file)
-        spec = ModuleSpec(name, _Loader(name, file, module, self.around_import) if file else None, origin=file or None)
+        file, kind = self.paths.local(module.file), _HookedLoader if module.hook else _Loader
+        spec = ModuleSpec(name, kind(name, file, module, self.around_import) if file else None, origin=file or None)
         spec.has_location = bool(file)
         if module.folders is not None:
             spec.submodule_search_locations = list(dict.fromkeys(map(self.paths.local, module.folders)))
