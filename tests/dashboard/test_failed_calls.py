@@ -110,6 +110,7 @@ def test_a_call_that_fails_because_of_its_files_is_failed(tmp_path, monkeypatch)
             page.picture(tmp_path / "files.png")
             assert [(row[0], row[2]) for row in rows if row[2] != "done"] == [(f"call {refused.number}", "failed")]
             assert len(rows) == 2 and "same.txt" in rows[0][-1]
+            wait_until(lambda: page.value(f"({RED_PIXELS})(document.querySelector('canvas'))"))
         with report(executor, tmp_path / "files.html", *options_of(cluster)) as page:
             assert "same.txt" in page.value(text("#failures td")) and "calls that failed" in page.value(text("td"))
 

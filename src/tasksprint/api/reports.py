@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from tasksprint.api.jobs.lookup import add_output_states, is_internal, job_status, output_state
+from tasksprint.api.jobs.script_account import mark_busy_actors
 from tasksprint.api.jobs.why import complete, explain, query_explanation
 from tasksprint.api.status import (
     LIVE,
@@ -30,6 +31,7 @@ async def cluster_report(connection: ClusterConnection, *, internal: bool = Fals
     clients = cluster["clients"]
     await add_client_activity(connection, clients)
     add_task_counts(jobs, clients)
+    mark_busy_actors(cluster.get("actors", []), jobs)
     for job in jobs:
         job.update(why="", outputs=output_state(job, clients))
         if job["state"] == "running" and not job["tasks_running"]:

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 from html import escape
 from string import Template
 
+from tasksprint.api.jobs.script_account import outcome_of
 from tasksprint.basics.units import counted
 from tasksprint.dashboard.accounting import COLUMNS, KINDS, Account, account_of
 from tasksprint.dashboard.timeline import Timeline
-from tasksprint.dashboard.wording import outcome_of
 from tasksprint.wire.job_progress import JobProgress
 
 # Only failures are red.

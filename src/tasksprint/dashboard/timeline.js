@@ -18,6 +18,9 @@ let units = new Map() // Job number → 'calls' or 'tasks'.
 let clock = 0 // The server's clock minus the browser's clock, in seconds.
 let frozen = null // The time at which the timeline is paused, or null.
 let palette = null
+let failedTasks = new Map() // By job, the tasks of the calls that have failed in the script, as because of their files.
+
+const failuresIn = ([, , , , job, , failed, , task]) => failed || Number(failedTasks.get(job)?.has(task) ?? 0)
 
 const seen = new IntersectionObserver((entries) => {
   for (const entry of entries) entry.target.machine.isVisible = entry.isIntersecting
@@ -83,6 +86,7 @@ function showLosses(losses) {
 
 export function showMachines({ cluster: { clients: rows }, departed, losses, jobs, has_ended: hasEnded }) {
   units = new Map([...jobs].reverse().map((job) => [job.number, job.progress.unit]))
+  failedTasks = new Map([...jobs].reverse().map((job) => [job.number, new Set(job.failed_tasks)]))
   const there = new Set([...rows, ...departed].map((row) => row.client))
   for (const [client, machine] of machines) {
     if (!there.has(client)) { seen.unobserve(machine.item); machine.item.remove(); machines.delete(client) }
@@ -192,8 +196,10 @@ function draw(machine) {
   context.fillStyle = palette.track
   for (let row = 0; row < rows; row += 1) context.fillRect(0, row * (ROW_PX + GAP_PX), width, ROW_PX)
   machine.rows.forEach((spans, row) => {
-    for (const [began, ended, busy, name, , count, failed] of spans) {
+    for (const span of spans) {
+      const [began, ended, busy, name, , count] = span
       if (ended < from || began > until) continue
+      const failed = failuresIn(span)
       const end = ended - 0.4 / (width / (until - from))
       const red = failed && Math.max(FAILED_PX, (ROW_PX * failed) / count)
       context.fillStyle = palette.tasks[colour(name)]
@@ -271,7 +277,8 @@ function showTooltip(machine, event) {
     const found = (machine.rows[row] ?? []).find(inside)
     const runs = machine.running.find(([at, began]) => at === row && began <= moment)
     if (found) {
-      const [began, ended, busy, name, job, count, failed] = found
+      const [began, ended, busy, name, job, count] = found
+      const failed = failuresIn(found)
       const several = `${number(count)} ${units.get(job) ?? 'tasks'}${name ? ` of ${name}` : ''}${failed ? `, ${number(failed)} failed` : ''}`
       text = count === 1 ? `${name}\n${duration(ended - began)}${failed ? ', failed' : ''}` : `${several}\n${duration(busy)} of ${duration(ended - began)}`
     } else text = runs ? `${taskTitle(runs[2], runs[4], runs[5])}\nrunning for ${duration(now() - runs[1])}` : 'idle'

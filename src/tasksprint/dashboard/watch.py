@@ -12,18 +12,18 @@ from typing import Any, Protocol
 
 from tasksprint.api.jobs.logs import departed_since, read_failures
 from tasksprint.api.jobs.lookup import is_internal
+from tasksprint.api.jobs.script_account import mark_busy_actors, outcome_of, waits_for_script
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.basics.job_variables import hidden_in_status
 from tasksprint.basics.units import counted
 from tasksprint.dashboard import call_list
-from tasksprint.dashboard.machines import ActivityMonitor
-from tasksprint.dashboard.wording import STEP_PREFIX, outcome_of
+from tasksprint.dashboard.machines import WINDOW_S, ActivityMonitor
+from tasksprint.dashboard.wording import STEP_PREFIX
 from tasksprint.limits import TASK_LOG_BYTES
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log
-from tasksprint.view.vocabulary import ActorState
 from tasksprint.wire import queries
 from tasksprint.wire.job_progress import JobProgress, queued
 
@@ -72,6 +72,7 @@ class ClusterWatcher:
         self._refreshed_s = 0.0
         # For each running job's id, recent samples of (time, finished tasks, finished units of `JobProgress`, unit).
         self._done: dict[str, deque[tuple[float, int, int, str]]] = {}
+        self._failed_tasks: dict[tuple[str, int], list[int]] = {}  # By a job's id and its number of failures.
         self._tasks_lock = asyncio.Lock()
         # The cached task list, as (job id, the time when the list was read, rows, further fields of the answer).
         self._tasks: tuple[str, float, list[State], State] = ("", 0.0, [], {})
@@ -203,7 +204,7 @@ class ClusterWatcher:
             losses = await self._connection.query(queries.ListLosses())  # It must be newer than the poll.
         self._machines.internal_jobs = {job["number"] for job in all_jobs if is_internal(job)}
         add_task_counts(jobs, cluster["clients"])
-        _mark_busy_actors(cluster.get("actors", []), jobs)
+        mark_busy_actors(cluster.get("actors", []), jobs)
         running = [job_row(job) for job in jobs if job["state"] in LIVE]
         over = [job for job in jobs if job["state"] not in LIVE]
         now = time.monotonic()
@@ -212,6 +213,7 @@ class ClusterWatcher:
         for row in [row for row in rows if row["stalled"]][:STALL_REASONS_MAX]:
             row["why"] = await self._why(row["job"], row["number"], cluster["clients"], all_jobs)
         shown = [*reversed(rows), *map(job_row, reversed(over[-JOBS_SHOWN:]))]
+        await self._add_failed_tasks(shown)
         leader = _leading(coordinators)
         leads = [] if leader is None else leader["leads"]
         return {
@@ -219,6 +221,17 @@ class ClusterWatcher:
             "departed": self._machines.departed(cluster.get("departed", [])), "losses": self._machines.losses(losses),
             "at_s": time.time(),
         }  # fmt: skip
+
+    async def _add_failed_tasks(self, rows: list[State]) -> None:
+        """Tell the timeline which tasks have run a call that failed, because the clients do not know them all."""
+        known, self._failed_tasks = self._failed_tasks, {}
+        for row in (it for it in rows if it["began_s"] + it["age_ms"] / 1_000 > time.time() - WINDOW_S):
+            key = row["job"], row.get("calls", {}).get("failures", 0)
+            if key not in known:
+                known[key] = []
+                with contextlib.suppress(ClusterError):  # A viewer gets only the counts.
+                    known[key] = sorted({each["task"] for each in await read_failures(self._connection, row)} - {0})
+            row["failed_tasks"] = self._failed_tasks[key] = known[key]
 
     def _pace(self, job: State, now: float) -> State:
         """Return a job's rates and progress, whether it is stalled, and the seconds left (None if unknown)."""
@@ -259,17 +272,9 @@ class ClusterWatcher:
 def job_row(job: State) -> State:
     """Return a job's status with the fields that the page needs."""
     outcome, reason = outcome_of(job)
-    waits = bool(job.get("waits_for_caller")) and not job.get("calls", {}).get("busy_actors")
+    waits = waits_for_script(job)
     progress = JobProgress.of_job(job)._asdict()
     return {**job, "progress": progress, "outcome": outcome, "failure": reason, "waits_for_caller": waits}
-
-
-def _mark_busy_actors(actors: list[State], jobs: list[State]) -> None:
-    """The cluster does not hear of leased calls, so the scripts say which of their actors they are calling."""
-    busy = {(job["job"], actor) for job in jobs for actor in job.get("calls", {}).get("busy_actors", ())}
-    for row in actors:
-        if row["state"] == ActorState.IDLE and (row["job"], row["actor"]) in busy:
-            row["state"] = ActorState.BUSY.value
 
 
 def _gaps(job: State, cluster: State, logs: dict[str, bytes | None]) -> list[str]:

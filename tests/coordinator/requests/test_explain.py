@@ -85,6 +85,17 @@ def test_a_cancellation_is_not_shown_as_an_error() -> None:
     assert (row["error"], job_row(row, 0)["error"]) == ("it was cancelled", "")
 
 
+def test_the_table_of_jobs_follows_the_account_of_the_script() -> None:
+    stage = ViewHarness()
+    Caller(stage, called=NAMED).say()
+    (row,) = stage.machine.status_jobs()
+    calls = {"stages": {"work": [43, 42, 1]}, "has_more": False, "cancelled": {"work": 257}}
+    assert job_row({**row, "calls": calls}, 0)["state"] == "waiting for its caller"
+    assert job_row({**row, "calls": {**calls, "busy_actors": [1]}}, 0)["state"] == "running"
+    ended = job_row({**row, "state": "done", "waits_for_caller": False, "calls": {**calls, "ended_by": "KeyError"}}, 0)
+    assert (ended["state"], ended["error"]) == ("failed", "Its script raised KeyError.")
+
+
 def test_a_named_job_without_open_calls_is_waiting_for_its_caller() -> None:
     stage = ViewHarness()
     client = stage.join("a")

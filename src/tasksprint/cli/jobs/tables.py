@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from tasksprint.api.jobs.lookup import SHORT_ID_CHARS
+from tasksprint.api.jobs.script_account import outcome_of, waits_for_script
 from tasksprint.basics.names import failure_of
 from tasksprint.basics.units import counted, duration, moment, size
 from tasksprint.wire.job_progress import JobProgress
@@ -36,19 +37,19 @@ def cell_text(value: Any) -> str:
 
 def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
     """Return a copy of a job's status with an entry for each column of the job tables."""
-    progress = JobProgress.of_job(job)
+    progress, outcome = JobProgress.of_job(job), outcome_of(job)
     return {
         **job,
         "job": job["job"][:SHORT_ID_CHARS],
         "owner": job.get("owner", ""),
-        "state": "waiting for its caller" if job.get("waits_for_caller") else job["state"],
+        "state": "waiting for its caller" if waits_for_script(job) else outcome.word or job["state"],
         # Legacy: jobs from release 0.1 have no recorded start time.
         "began": moment(job["began_s"], now_s) if job["began_s"] else "unknown",
         "took": duration(job["age_ms"] / 1000),
         "tasks": f"{progress.done}/{progress.total}{'+' * progress.has_more}{' calls' * ('calls' in job)}",
         "failed": progress.failed,
         "outputs": outputs_text(job),
-        "error": failure_of(job["error"]),
+        "error": outcome.reason or failure_of(job["error"]),
     }
 
 
