@@ -9,12 +9,11 @@ import socket
 import subprocess
 import sys
 import weakref
-from concurrent.futures.process import BrokenProcessPool
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from tests.waiting import TIMEOUT_S, wait_until
+from tests.waiting import wait_until
 
 from tasksprint import Cluster, ClusterError, Executor
 
@@ -50,7 +49,7 @@ def work(folder):
         file.write("x")
     while not (folder / "gate").exists():
         time.sleep(0.05)
-    assert (os.environ["OF_SCRIPT"], os.environ["OF_MACHINE"], time.tzname[0]) == ("secret", "machine", "JST")
+    assert (os.environ["OF_SCRIPT"], os.environ["OF_MACHINE"], time.tzname[0]) == ("secret", "later", "JST")
     return os.environ["WORD"], sorted(name for name in os.environ if name.startswith("SLURM_"))
 
 os.environ.update(OF_SCRIPT="secret", OF_MACHINE="script")
@@ -118,7 +117,7 @@ def test_a_call_survives_a_moved_autoscaler_and_nothing_survives_a_killed_script
     assert (tmp_path / "starts").read_text() == "x"
 
 
-def test_closing_cancels_a_pending_allocation_and_fails_an_open_executor(tmp_path: Path, queue: Path) -> None:
+def test_closing_cancels_a_pending_allocation_and_ends_an_open_executor(tmp_path: Path, queue: Path) -> None:
     options = {"max": 3, "slots": 4, "sbatch": "--hold", "listen": "127.0.0.1", "cluster": "lab"}
     executor, reference = Executor(cluster := Cluster.slurm(**options)), weakref.ref(cluster)
     del cluster  # The Executor keeps it open.
@@ -128,9 +127,11 @@ def test_closing_cancels_a_pending_allocation_and_fails_an_open_executor(tmp_pat
     with pytest.raises(ClusterError, match="already exists"):
         Cluster.slurm(**options)
     cluster = reference()
+    assert future.cancel()  # Otherwise `close` would wait for it.
     cluster.close()
-    assert not leftovers(tmp_path) and isinstance(future.exception(TIMEOUT_S), BrokenProcessPool)
-    executor.shutdown()
+    assert not leftovers(tmp_path)
+    with pytest.raises(RuntimeError, match="after shutdown"):
+        executor.submit(abs, -1)
     with pytest.raises(RuntimeError, match="is closed"):
         Executor(cluster)
 

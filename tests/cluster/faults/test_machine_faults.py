@@ -103,12 +103,12 @@ def test_input_files_survive_the_loss_of_every_client_that_they_were_uploaded_to
     client("second")
     cluster.command("drain", first)
     wait_until(
-        lambda: [path for path in (tmp_path / "second" / "files").glob("*") if not path.suffix],
+        lambda: [path for path in (tmp_path / "second" / "files").glob("*/*") if not path.suffix],
         "the second client got no copy of the input files",
     )
     client("third")
     wait_until(
-        lambda: [path for path in (tmp_path / "third" / "files").glob("*") if not path.suffix],
+        lambda: [path for path in (tmp_path / "third" / "files").glob("*/*") if not path.suffix],
         "the third client got no copy of the input files",
     )
     kill(cluster, "second")
