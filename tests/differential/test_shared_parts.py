@@ -2,7 +2,7 @@
 
 The script is the oracle for what a call sees. Most calls also mark the objects that they reach, and as in a process
 pool, those marks must stay in every global that the script has not changed, unless the call raises. Its error must
-name a global that has marks to lose.
+name a global that has marks to lose, or that would gain those of a part which it shares.
 """
 
 import pytest
@@ -69,7 +69,9 @@ def run(names, pool):
             used = chance.sample(names, chance.randint(1, len(names)))
             call = eval(f"lambda: visit({{names}}, {{step % 3}}, {{', '.join(used)}})", space)
             if error := (future := ex.submit(call)).exception():
-                marked = [it for it in names if {workers} > 1 or any(marks.get(it, ()))]
+                parts = {{it: {{number for number, _ in before[it]}} for it in names}}
+                touched = set().union(*(parts[it] for it in names if {workers} > 1 or any(marks.get(it, ()))))
+                marked = [it for it in names if parts[it] & touched]
                 return "" if any(f"{{it!r}} is lost" in str(error) for it in marked) else repr(error)
             seen, found, left = future.result()
             if seen != shape(*map(space.get, used)):

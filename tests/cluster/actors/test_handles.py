@@ -12,7 +12,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed
 from tasksprint.executor.actors.letters import Letters
-from tasksprint.worker.current_call import current
+from tasksprint.worker import current_call
 from tasksprint.worker.letters import mailbox, sending
 
 
@@ -69,7 +69,7 @@ def test_a_method_is_a_function_and_its_future_is_awaitable(ex):
 def test_a_call_knows_the_grace_time_once_its_first_letter_is_accepted(cluster):
     def read_grace(counter):
         counter.get()
-        return float((mailbox.folder_of(current.task) / sending.GRACE).read_bytes())
+        return float((mailbox.folder_of(current_call.current.task) / sending.GRACE).read_bytes())
 
     with cluster.executor(grace_s=900) as ex:
         assert ex.submit(read_grace, ex.actor(Counter)).result() == 900
