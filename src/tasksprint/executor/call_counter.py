@@ -37,7 +37,7 @@ class Tally(Struct):
 
     def fail(self, call: object, name: str, weight: int, error: BaseException, task: int = 0) -> None:
         self.failed += weight
-        self.failures.add(call, name, error, task)
+        self.failures.add(call, name, error, task, weight)
 
 
 class Expected(Struct, eq=False, weakref=True):
@@ -62,6 +62,7 @@ class CallCounter:
         self._expected: weakref.WeakSet[Expected] = weakref.WeakSet()
         self.failures = FailedCalls()
         self._ended_by = ""
+        self._has_abandoned_more = False
         # The session's thread:
         self.called_actors: set[int] = set()  # Since the last report.
         self._busy_until_ms: dict[int, int] = {}
@@ -91,10 +92,17 @@ class CallCounter:
                     expected.left -= 1
                 yield item
         except GeneratorExit:
-            with self._lock:
-                expected.tally.abandoned += max(expected.left or 0, 0)
+            expected.left = expected.left or 0  # An endless input is closed on purpose.
+            self.abandon(expected)
             raise
         finally:
+            expected.left = 0
+
+    def abandon(self, expected: Expected) -> None:
+        """Count these calls as ones that never ran. If their number is unknown, the total stays a lower bound."""
+        with self._lock:
+            expected.tally.abandoned += max(expected.left or 0, 0)
+            self._has_abandoned_more |= expected.left is None
             expected.left = 0
 
     def on_script_end(self, error: BaseException | None) -> None:
@@ -112,7 +120,7 @@ class CallCounter:
                 stages[name] = (total, tally.done + tally.found, tally.failed)
             if never := tally.cancelled + tally.abandoned:
                 cancelled[name] = never
-        has_more = any(each.left is None for each in expected)
+        has_more = self._has_abandoned_more or any(each.left is None for each in expected)
         return CallCounts(stages, has_more, cancelled, self.failures.count, ended_by=self._ended_by)
 
     def report(self, now_ms: int) -> CallCounts:

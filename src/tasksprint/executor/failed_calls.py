@@ -22,12 +22,13 @@ class FailedCalls:
         self.count = 0
         self._kinds: set[tuple[str, str]] = set()
 
-    def add(self, call: object, name: str, error: BaseException, task: int) -> None:
+    def add(self, call: object, name: str, error: BaseException, task: int, items: int = 1) -> None:
         self.count += 1
         kind = name, type(error).__name__
         if len(self.listed) < (FIRST_LISTED if kind in self._kinds else FAILURES_MAX):
             self._kinds.add(kind)
             label = str(call).partition(" (")[0]
+            name += f" (a chunk of {items:,}, which all count as failed)" if items > 1 else ""
             self.listed.append(FailedCall(label, sendable(name[:NAME_CHARS]), sendable(_describe(error)), task))
 
 

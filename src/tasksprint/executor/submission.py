@@ -108,13 +108,14 @@ class Submission:
         crash_retries: int = 0,
         takes_chunks: bool = False,
         ticket_for: Callable[[tuple[Any, ...]], Ticket | None] | None = None,
+        name_for: Callable[[tuple[Any, ...]], str] | None = None,
     ) -> SubmitOne:
         """Pickle `function` once, and return a callable that submits one call of it.
 
         `arrays` collects the large arrays among the arguments, so that each array is sent only once. A call
         without a time limit is retried `crash_retries` times if its worker process dies. With `takes_chunks`, the
         first argument of a call holds several of the user's items. With `resume=`, `ticket_for` may say what identifies
-        a call.
+        a call. If `function` is only a wrapper, `name_for` gives the name under which a call is shown.
         """
         try:
             once = self.requests.function(function, self.options)
@@ -123,7 +124,12 @@ class Submission:
             return lambda _: self.session.open_calls.failed(name_of(function), reason)
         weigh, once.is_mapped = _weigh_for(function, takes_chunks=takes_chunks), True
         identify = ticket_for or (self.resumer.tickets_for(function, once.name) if self.resumer else lambda _: None)
-        return lambda each: self._submit(once, each, {}, identify(each), arrays, crash_retries, weigh(each), True)
+
+        def submit(each: tuple[Any, ...]) -> Call[Any]:
+            once.name = once.name if name_for is None else name_for(each)
+            return self._submit(once, each, {}, identify(each), arrays, crash_retries, weigh(each), True)
+
+        return submit
 
     def expect(self, function: Callable[..., Any]) -> Expected | None:
         """Tell the progress display that an unknown number of calls is still to come."""

@@ -78,6 +78,9 @@ class _Loop:
     expected: Expected | None = None  # The others.
 
     def abort(self) -> None:
+        expected, self.expected = self.expected, None
+        if expected is not None:
+            submission_of(self.executor).session.open_calls.counter.abandon(expected)
         for future in list(self.unfinished):
             self.executor.kill(future)
 
@@ -153,7 +156,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         parallel = getattr(callback, "parallel", self.parallel)
         loop = self._loops[parallel]
         try:
-            submit = loop.submit or self._begin(loop)
+            submit = loop.submit or self._begin(loop, func.items[0][0])
             batch = WithOwnGlobals(func) if loop.copies_globals else func
             future = submit((batch,) if loop.seed is None else (batch, loop.seed, loop.submitted))
         # Put the error into a future. This method may run in a callback, where raising would make joblib wait for the
@@ -162,8 +165,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             future = Future()
             future.set_exception(error)
         loop.submitted += len(func)
-        if loop.expected is not None and (total := getattr(parallel, "n_tasks", None)) is not None:
-            loop.expected.left = total - loop.submitted
+        if (expected := loop.expected) is not None and (total := getattr(parallel, "n_tasks", None)) is not None:
+            expected.left = total - loop.submitted
         loop.unfinished.add(future)
         future.add_done_callback(loop.unfinished.discard)
         if callback is not None:
@@ -172,7 +175,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             loop.abort()
         return future
 
-    def _begin(self, loop: _Loop) -> Submit:
+    def _begin(self, loop: _Loop, first: Callable[..., Any]) -> Submit:
         """Prepare for one call of a `Parallel` object, during which each large array is sent only once."""
         keywords = loop.keywords
         limit, mode = keywords.get("max_nbytes", "1M"), keywords.get("mmap_mode", "r")
@@ -181,8 +184,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         submission = submission_of(loop.executor)
         ticket_for = submission.resumer and partial(_ticket, submission.resumer)
         how: Any = {"crash_retries": CRASH_RETRIES, "takes_chunks": True, "ticket_for": ticket_for}
-        loop.submit, loop.submitted = submission.mapped(run, arrays, **how), 0
-        loop.expected = submission.expect(run)
+        loop.submit, loop.submitted = submission.mapped(run, arrays, name_for=_name, **how), 0
+        loop.expected = submission.expect(first)
         # An initializer and `state="spawn"` ask for globals that belong to the worker. A cache key names the functions.
         keeps_globals = process_role.is_worker or keywords.get("initializer") or keywords.get("cache")
         loop.copies_globals = not keeps_globals and submission.requests.state.method_pickler is not Pickler
@@ -221,9 +224,18 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
 
 def _ticket(resumer: Resumer, arguments: tuple[Any, ...]) -> Ticket | None:
     """Identify a batch by its tasks alone, and not by its position in the loop."""
-    batch = arguments[0].value if isinstance(arguments[0], WithOwnGlobals) else arguments[0]
-    functions = [function for function, _, _ in batch.items]
-    return resumer.tickets_for([run, *functions], name_of(functions[0]))([with_keywords(*it[1:]) for it in batch.items])
+    tasks = _tasks(arguments)
+    functions = [function for function, _, _ in tasks]
+    return resumer.tickets_for([run, *functions], _name(arguments))([with_keywords(*it[1:]) for it in tasks])
+
+
+def _name(arguments: tuple[Any, ...]) -> str:
+    return name_of(_tasks(arguments)[0][0])
+
+
+def _tasks(arguments: tuple[Any, ...]) -> Any:
+    """Return the function, arguments and keywords of each task in a call of `run`."""
+    return (arguments[0].value if isinstance(arguments[0], WithOwnGlobals) else arguments[0]).items
 
 
 def _relay(thread: ThreadPoolExecutor, callback: Callable[[Future[Any]], None], future: Future[Any]) -> None:
