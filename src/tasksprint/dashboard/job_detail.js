@@ -27,7 +27,7 @@ function errorCell(error) {
 
 function taskRow(row) {
   const state = create('span', { className: `task-${row.state}` }, row.state)
-  return [create('span', { title: row.task ? `task ${row.task}` : null }, row.call || `task ${row.task}`), label(row.name), state, row.attempt ? number(row.attempt) : '', label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
+  return [create('span', { title: row.task ? `task ${row.task}${row.attempt ? `, attempt ${row.attempt}` : ''}` : null }, row.call || `task ${row.task}`), label(row.name), state, label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
 }
 
 function taskCount({ tasks, matching, all, at_s: at }) {
@@ -51,8 +51,8 @@ function createTasks(id, unit) {
     button.textContent = 'Reload'
     count.textContent = data.error?.message ?? taskCount(data)
     gaps.textContent = data.gaps?.length ? `This list is incomplete. ${data.gaps.join(' ')}` : ''
-    const heads = ['number', 'name', 'state', 'attempt', 'host', 'peak memory', 'error']
-    list.replaceChildren(data.tasks?.length ? table(heads, data.tasks.map(taskRow), [3, 5]) : '')
+    const heads = ['number', 'name', 'state', 'host', 'peak memory', 'error']
+    list.replaceChildren(data.tasks?.length ? table(heads, data.tasks.map(taskRow), [4]) : '')
   }
   search.addEventListener('input', () => { clearTimeout(timer); timer = setTimeout(load, SEARCH_DELAY_MS) })
   order.addEventListener('change', load)

@@ -12,6 +12,7 @@ import urllib.request
 
 import pytest
 from tests.cli.by_hand import TASKSPRINT
+from tests.cluster.running import script
 from tests.waiting import wait_until
 
 from tasksprint import Cluster, Executor, Pool
@@ -80,6 +81,45 @@ def test_items_count_one_by_one_in_ranges_and_in_chunks(executor):
     job = wait_until(reported)
     assert job["calls"]["stages"]["abs"] == [3_025, 3_025, 0]
     assert job["started"] < 1_000, "the existing fields still count tasks"
+
+
+@pytest.mark.slow
+def test_a_failed_chunk_says_how_many_items_count_as_failed(executor):
+    with pytest.raises(ZeroDivisionError):
+        list(executor.map(inverse, range(-3, 5), chunksize=8))
+    failure = executor._session.open_calls.counter.failures.listed[-1]
+    assert failure.name == "inverse (a chunk of 8, which all count as failed)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("container", "total"), [(list, "of 100 calls"), (iter, "of at least ")])
+def test_an_aborted_joblib_loop_has_its_functions_name_and_its_whole_size(tmp_path, container, total):
+    text = f"""
+        import joblib, tasksprint.joblib, time
+        from tasksprint.wire.job_progress import JobProgress
+        tasksprint.joblib.register()
+        def work(number): time.sleep(0.1), 1 / (number - 2)
+        with joblib.parallel_config("tasksprint"), joblib.Parallel(2) as loop:
+            try:
+                loop({container.__name__}(joblib.delayed(work)(number) for number in range(100)))
+            except ZeroDivisionError:
+                counts = loop._backend._workers._session.open_calls.counter.counts()
+                print(*counts.stages, JobProgress.of_calls(counts.stages, counts.has_more, counts.cancelled))
+    """
+    printed = script(tmp_path, text).stdout
+    assert printed.startswith("work ") and total in printed
+
+
+@pytest.mark.slow
+def test_why_and_jobs_say_that_a_script_has_raised(home):
+    with Cluster.local(slots=1) as cluster:
+        with pytest.raises(ZeroDivisionError), Executor(cluster) as executor:
+            executor.submit(inverse, 0).result()
+        (job,) = cluster.jobs()
+        chosen = "--cluster", cluster.name
+        expected = f"job {job.id} failed: 0 of 1 calls, 1 failed. Its script raised ZeroDivisionError.\n"
+        assert command("why", job.id, *chosen) == expected
+        assert " failed " in command("jobs", *chosen).splitlines()[1]
 
 
 def test_unread_items_count_and_an_endless_map_has_no_total(executor):

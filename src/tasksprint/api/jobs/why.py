@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from tasksprint.api.jobs.script_account import describe_end, outcome_of
 from tasksprint.api.status import Row, add_client_activity, client_names, list_clients, printable_query
 from tasksprint.basics.units import counted, duration
 from tasksprint.submitter.connection import ClusterConnection
@@ -32,8 +33,10 @@ async def explain(connection: ClusterConnection, job_id: str, task: int | None =
     clients = await list_clients(connection)
     await add_client_activity(connection, [row for row in clients if row["client"] in words])
     jobs = await printable_query(connection, queries.ListJobs())
-    number = next((job["number"] for job in jobs if job["job"] == job_id), 0)
-    return {"job": job_id, **complete(explanation, number, clients, jobs)}
+    job = next((job for job in jobs if job["job"] == job_id), None)
+    if job is not None and task is None and job["state"] == "done" and outcome_of(job).word != "done":
+        explanation["before"] = f"job {job_id} {describe_end(job)}"
+    return {"job": job_id, **complete(explanation, 0 if job is None else job["number"], clients, jobs)}
 
 
 async def query_explanation(

@@ -94,9 +94,9 @@ def usage_percentages(load: dict[str, Any]) -> list[str]:
 
 def table(*columns: str) -> Any:
     from rich.box import SIMPLE
-    from rich.table import Table
+    from rich.table import Column, Table
 
-    return Table(*columns, box=SIMPLE, pad_edge=False)
+    return Table(*(Column(each, overflow="fold") for each in columns), box=SIMPLE, pad_edge=False)
 
 
 def bar(part: int, whole: int) -> str:
