@@ -16,6 +16,7 @@ from typing import Any, NoReturn
 from tasksprint.sim.lockstep import standard_library
 from tasksprint.sim.lockstep.messages import Blocked, Launch, Request, Step
 from tasksprint.sim.lockstep.turns import turns
+from tasksprint.trees import sharing
 
 # Automatic garbage collection would run finalizers at times that the seed does not determine. A guest collects after
 # this many steps instead.
@@ -76,6 +77,7 @@ class Simulator:
         os.environ.clear()
         os.environ.update(launch.environment)
         tempfile.tempdir = launch.temporary_folder
+        _share_all_directories()
         for module, name, value in launch.constants:
             if module in sys.modules:
                 setattr(sys.modules[module], name, value)
@@ -94,6 +96,15 @@ class Simulator:
         turns.now_us = max(turns.now_us, step.now_us)
         for name, *arguments in step.events:
             self.handlers[name](*arguments)
+
+
+def _share_all_directories() -> None:
+    """All guests see one file system. Its inodes, times and free space differ between runs, so messages get others."""
+    vars(sharing).update(
+        _mark=lambda folder: (folder, ("", 0, 0), (0, False), False, ("", 0), None),
+        _sees=lambda mark: os.path.isdir(mark[0]),
+    )
+    vars(os).update(statvfs=lambda path: os.statvfs_result((4096, 4096, *[1 << 28] * 6, 0, 255)))
 
 
 simulator = Simulator()

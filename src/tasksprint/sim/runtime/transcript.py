@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -11,6 +12,7 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire.frames import FrameDecoder, FrameError
 
 SHOWN_CHARS = 400  # The maximum number of characters of one message that the trace shows.
+_VIEW = re.compile(r"<memory at \w+>")  # Its address differs between runs.
 
 _DECODERS: tuple[Callable[[bytes], Any], ...] = (
     wire.decode_peer, wire.decode_to_coordinator, wire.decode_from_coordinator, wire.decode_to_supplier,
@@ -35,7 +37,7 @@ class Transcript:
 def _shown(payload: bytes) -> str:
     for decode in _DECODERS:
         try:
-            text = repr(decode(payload))
+            text = _VIEW.sub("<bytes>", repr(decode(payload)))
         except msgspec.DecodeError:
             continue
         return text if len(text) <= SHOWN_CHARS else f"{text[:SHOWN_CHARS]}..."
