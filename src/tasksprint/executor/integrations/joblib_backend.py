@@ -34,7 +34,7 @@ from tasksprint.executor.resume.resumer import Resumer, with_keywords
 from tasksprint.executor.resume.runs import run_on
 from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.sdk.sizes import in_bytes
-from tasksprint.worker.integrations.joblib_batch import run
+from tasksprint.worker.integrations import joblib_batch
 from tasksprint.worker.integrations.task_seeds import derive
 
 # The keywords that configure joblib's built-in process pools. They are not passed on to the Executor.
@@ -103,6 +103,13 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         self._loops: WeakKeyDictionary[Any, _Loop] = WeakKeyDictionary()
         # For each explicit seed, a counter of the `Parallel` runs that have used it.
         self._loop_numbers: defaultdict[int, Iterator[int]] = defaultdict(itertools.count)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Keep only the configuration. A module of the user may hold a backend, and loops belong to their process."""
+        return vars(type(self)(self.nesting_level, self.inner_max_num_threads, **self.backend_kwargs)) | {"_loops": {}}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        self.__dict__ = state | {"_loops": WeakKeyDictionary()}
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         """Return the number of tasks that run at a time. On a long-running cluster, -1 means all of its slots."""
@@ -184,7 +191,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         submission = submission_of(loop.executor)
         ticket_for = submission.resumer and partial(_ticket, submission.resumer)
         how: Any = {"crash_retries": CRASH_RETRIES, "takes_chunks": True, "ticket_for": ticket_for}
-        loop.submit, loop.submitted = submission.mapped(run, arrays, name_for=_name, **how), 0
+        loop.submit, loop.submitted = submission.mapped(joblib_batch.run, arrays, name_for=_name, **how), 0
         loop.expected = submission.expect(first)
         # An initializer and `state="spawn"` ask for globals that belong to the worker. A cache key names the functions.
         keeps_globals = process_role.is_worker or keywords.get("initializer") or keywords.get("cache")
@@ -225,8 +232,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
 def _ticket(resumer: Resumer, arguments: tuple[Any, ...]) -> Ticket | None:
     """Identify a batch by its tasks alone, and not by its position in the loop."""
     tasks = _tasks(arguments)
-    functions = [function for function, _, _ in tasks]
-    return resumer.tickets_for([run, *functions], _name(arguments))([with_keywords(*it[1:]) for it in tasks])
+    functions = [joblib_batch.run, *(function for function, _, _ in tasks)]
+    return resumer.tickets_for(functions, _name(arguments))([with_keywords(*it[1:]) for it in tasks])
 
 
 def _name(arguments: tuple[Any, ...]) -> str:
