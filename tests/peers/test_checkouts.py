@@ -1,9 +1,11 @@
 """Copy other projects' packages beside a script, so that they count as its own modules, whose state is sent."""
 
 import shutil
+from contextlib import nullcontext
 
 import pytest
 from tests.cluster.running import script
+from tests.mirror.refusals import refused
 
 # For each module, an expression that fills its package's caches and registries.
 USES = {
@@ -15,10 +17,11 @@ USES = {
     "pyparsing": "it.ParserElement.enable_packrat(), it.Word(it.nums)[...].parse_string('1 2')",
     "sqlalchemy": "it.create_engine('sqlite://').connect().execute(it.select(it.literal(1))).scalar()",
 }
-WARNING = ["sqlalchemy"]  # Its registry of events has weak references, which cannot be sent.
+# These call `id` when they are imported, and the script has changed their state, so a copy could be wrong.
+REFUSED = ["pyparsing", "sqlalchemy"]
 
 
-@pytest.mark.parametrize("module", [pytest.param(it, marks=[pytest.mark.warns] * (it in WARNING)) for it in USES])
+@pytest.mark.parametrize("module", USES)
 def test_a_call_gets_the_scripts_result_after_the_script_has_used_the_package(tmp_path, module):
     package = pytest.importorskip(module.partition(".")[0])
     shutil.copytree(package.__path__[0], tmp_path / package.__name__)
@@ -29,6 +32,6 @@ def test_a_call_gets_the_scripts_result_after_the_script_has_used_the_package(tm
         with tasksprint.Executor(1) as ex:
             print(ex.submit(use).result() == wanted, wanted[1])
     """
-    done = script(tmp_path, text)
-    assert done.stdout.startswith(f"True {tmp_path}")
-    assert module in WARNING or done.stderr == ""
+    with refused(module, 'pass state="spawn"') if module in REFUSED else nullcontext():
+        done = script(tmp_path, text)
+        assert done.stdout.startswith(f"True {tmp_path}") and done.stderr == ""

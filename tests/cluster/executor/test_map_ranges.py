@@ -111,8 +111,7 @@ def draw(number):
     return random.random(), random.gauss(0, 1), numpy.random.rand(), numpy.random.default_rng().random(), nested
 
 if sys.argv[1:]:
-    from tasksprint.executor.map import map_iterator
-from tasksprint.executor.map.range_sizes import RangeSizer
+    from tasksprint.executor.map.range_sizes import RangeSizer
     RangeSizer.size = lambda *_: random.choice([1, 2, 9, 40])
 with Executor(2, seed=2**63 + 5) as ex:
     print(list(ex.map(draw, range(150))), ex.submit(draw, 0).result(), list(ex.map(draw, iter(range(150)))))

@@ -51,7 +51,7 @@ def words(line):
     yield wordlib.VERSION if "/requirements/user-" in wordlib.__file__ else "not kept", 1
 
 def private_words(line):
-    import privatelib
+    import unsentlib
     yield line, 1
 
 def rare_words(line):
@@ -74,6 +74,7 @@ def lab(tmp_path_factory):
     own = folder / "script" / "site-packages"  # No index has the following packages.
     (install(own, "rarelib", "1") / "RECORD").unlink()  # As with Debian's packages, its files cannot be sent.
     install(own, "privatelib", "1")
+    install(own, "unsentlib", "1")  # No call imports it, so no machine has kept its files.
     for name in ("mapped", "kept", "child", "large"):
         code = {f"{name}.py": f"import wordlib\nVERSION = '2+cpu'\n# {os.urandom(MIB * (name == 'large')).hex()}"}
         info = install(own, name, "2+cpu", "wordlib", code=code)

@@ -9,6 +9,7 @@ from tests.cluster.harness import running_cluster, shared_cluster
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
+from tasksprint.worker import current_call
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +35,7 @@ def with_executor(tmp_path_factory):
 @pytest.mark.parametrize("size", [10, 1_000_000], ids=["in the log", "in a file"])
 def test_a_quorum_outvotes_the_client_that_answers_first(with_executor, size):
     def wrong_on_one_client(delay_s):
-        if "client-3" in os.getcwd():
+        if "client-3" in str(current_call.current.task.job_folder):
             return b"x" * size
         time.sleep(delay_s)
         return b"a" * size

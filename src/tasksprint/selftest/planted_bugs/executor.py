@@ -137,7 +137,7 @@ def deletion_not_applied(patch: Patch) -> None:
 @plant(EXECUTOR, "outputs")
 def conflict_overwrites(patch: Patch) -> None:
     """The script takes each file for the one that the call has seen, so a concurrent change is lost."""
-    patch.set(conflicts, "_matches", lambda *arguments: True)
+    patch.set(conflicts, "matches", lambda *arguments: True)
 
 
 @plant(EXECUTOR, "outputs")
