@@ -11,7 +11,7 @@ import sys
 import warnings
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import ExitStack, chdir, contextmanager, suppress
-from functools import reduce
+from functools import lru_cache, reduce
 from importlib import import_module
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -20,6 +20,7 @@ from tasksprint.limits import MIB
 from tasksprint.sdk.machine_faults import Unfit
 
 PICKLE_BYTES = MIB  # The limit for one pickle of settings.
+_DASK_SCHEDULERS = ("sync", "synchronous", "single-threaded", "threads", "threading", "processes", "multiprocessing")
 _COLOR_CODES = tuple("bgrcmykw")  # matplotlib's shorthands, which seaborn's `set_theme` redefines.
 
 
@@ -62,6 +63,21 @@ def _of_gmpy2(gmpy2: Any) -> dict[str, Any]:
     return {name: getattr(context, name) for name in names}
 
 
+def _of_dask(dask: Any) -> dict[str, Any]:
+    """Return what code has set. Dask's files and variables may hold secrets, and a cluster belongs to its process."""
+    initial = _initial_dask(dask.config, len(dask.config.defaults))
+    own = {name: each for name, each in dask.config.config.items() if name not in ("pool", "scheduler-address")}
+    if own.get("scheduler") not in _DASK_SCHEDULERS:
+        own.pop("scheduler", None)
+    return {name: each for name, each in _flat(own).items() if name not in initial or initial[name] != each}
+
+
+@lru_cache(1)
+def _initial_dask(config: Any, defaults: int) -> dict[str, Any]:
+    """`defaults` is their number, which grows as Dask's extensions are imported."""
+    return _flat(config.merge(*config.defaults, config.collect()))
+
+
 def _of_matplotlib(matplotlib: Any) -> dict[str, Any]:
     found = dict(dict.items(matplotlib.rcParams))
     # Only these backends work without a display or a notebook. See "Backends" in matplotlib's manual.
@@ -95,6 +111,7 @@ def _of_locale(locale: Any) -> dict[int, str]:
 
 _BY_MODULE = {
     "csv": _Settings(_dialects, lambda it, name, value: it.register_dialect(name, **value)),
+    "dask": _Settings(_of_dask, lambda it, name, value: it.config.set({name: value})),
     "locale": _Settings(_of_locale, lambda it, kind, value: it.setlocale(kind, value)),
     "gmpy2": _Settings(_of_gmpy2, lambda it, name, value: setattr(it.get_context(), name, value)),
     "jax": _Settings(

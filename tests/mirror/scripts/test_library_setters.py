@@ -42,7 +42,6 @@ class Checker:
 LOGGER = "type(%r, (logging.Logger,), {})"
 # Each setter, its arguments in the script, other arguments, and an expression that reads the setting.
 SETTERS = {
-    "dask.config.set": ("scheduler='sync'", "scheduler='threads'", "dask.config.get('scheduler', None)"),
     "joblib.parallel_config": ("n_jobs=3", "n_jobs=2", "joblib.effective_n_jobs(None)"),
     "logging.setLoggerClass": (LOGGER % "A", LOGGER % "B", "logging.getLoggerClass().__name__"),
     "desk.tag": ("'a', 1", "'a', 2", "vars(desk.scope())"),
@@ -80,9 +79,9 @@ def test_the_initializer_may_choose_another_value(tmp_path, setter):
 
 
 def test_the_setter_may_be_in_a_function_and_a_call_may_use_its_name_for_something_else(tmp_path):
-    before = "def setup(): dask.config.set(a=1)\n        setup()"
-    with refused("use of dask.config.set does not reach the workers"):
-        run(tmp_path, "dask", before, "set(__import__('dask').config.config)")
+    before = "def setup(): desk.tag('a', 1)\n        setup()"
+    with refused("use of desk.tag does not reach the workers"):
+        run(tmp_path, "desk", before, "[tag for tag in vars(__import__('desk').scope())]")
 
 
 @pytest.mark.parametrize(

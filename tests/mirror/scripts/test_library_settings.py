@@ -8,6 +8,7 @@ from tests.cluster.running import script
 # For each library in the table, a change and an expression that shows it.
 KNOWN = {
     "csv": ("it.register_dialect('a', delimiter=';')", "it.get_dialect('a').delimiter"),
+    "dask": ("it.config.set({'a.b': 1}, scheduler='sync')", "it.config.get('a', 0), it.config.get('scheduler', 0)"),
     "gmpy2": ("it.get_context().precision = 99; it.get_context().trap_divzero = True", "repr(it.mpfr(1) / 3)"),
     "jax": ("it.config.update('jax_enable_x64', True)", "str(it.numpy.ones(1).dtype)"),
     "matplotlib": ("it.use('svg'); it.rc('font', size=3)", "it.get_backend(), it.rcParams['font.size']"),
