@@ -26,6 +26,8 @@ from pathlib import Path
 import psutil
 from tests.machines import delay
 
+from tasksprint.programs.private import MEETING_PLACE
+
 PREFIX, HIDDEN = "10.77.0", "10.88.0"
 UNUSED_MAC = "02:00:00:00:00:01"  # An unused MAC address. Packets sent to it are dropped.
 INIT_SCRIPT = "echo ready; read end"
@@ -174,6 +176,8 @@ class Host:
 
     def _environment(self) -> dict[str, str]:
         kept = {name: value for name, value in os.environ.items() if not name.startswith("TASKSPRINT_")}
+        # Otherwise each sandbox hides the directories of all earlier tests, and takes many seconds to start.
+        kept |= {name: os.environ[name] for name in [MEETING_PLACE] if name in os.environ}
         own = {"HOME": str(self.folder), "TASKSPRINT_HOME": str(self.folder / "tasksprint")}
         return {**kept, **own, **self.environment}
 

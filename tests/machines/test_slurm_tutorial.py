@@ -61,8 +61,9 @@ class Copy:
         self.host, self.starts = host, shared / f"starts-{host.name}"
         self.starts.mkdir()
         hold = HOLD.format(starts=str(self.starts), gate=str(shared / "gate"))
-        (host.folder / "scan.py").write_text(tutorial_script(version, hold))
-        self.process = host.spawn(sys.executable, "scan.py")
+        (project := host.folder / "project").mkdir()  # A home directory is never sent.
+        (project / "scan.py").write_text(tutorial_script(version, hold))
+        self.process = host.spawn("env", f"--chdir={project}", sys.executable, "scan.py")
 
     def wait_for_attempts(self, count: int) -> str:
         """Wait until each call has started `count` times, and return the host of the latest start."""
