@@ -42,6 +42,7 @@ NOT_CHECKED = {
     "api/slurm_options.py": r"such as '\$TMPDIR'",
     "apps/commands/quoting.py": r"^inside ",
     "apps/mapreduce/formulas.py": r"^\\\$",  # A regular expression.
+    "basics/install_command.py": r"^ -m ensurepip && $",  # An error message shows it between two quoted commands.
     "bench/miner.py": r"^exec $",  # The user's command follows.
     "cli/daemons/daemons.py": r"or '\$TMPDIR'",
     "cli/map/command.py": r"as with \$TMPDIR|options in \$PARALLEL",

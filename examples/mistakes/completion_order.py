@@ -9,7 +9,7 @@ import tasksprint
 
 
 def evaluate(candidate):
-    return candidate, min(candidate, 3)
+    return candidate, min(candidate, 1)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,12 @@ def test_the_planted_bug_is_found(plant: str) -> None:
     )
 
 
+def test_each_planted_bug_still_fits_the_code() -> None:
+    for plant in PLANTS:
+        with planted(plant):  # This raises if what it replaces has been renamed.
+            assert plant in known()
+
+
 def test_there_are_enough_planted_bugs_and_each_has_a_description() -> None:
     assert len(PLANTS) >= 25
     assert all(len(what) > 20 for what in PLANTS.values())

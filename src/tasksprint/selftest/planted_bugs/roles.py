@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tasksprint.coordinator.requests import authorization, held_requests, status_queries
+from tasksprint.coordinator.requests import authorization, ended_jobs, held_requests, status_queries
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.coordinator.shell import backups
 from tasksprint.selftest.plant_registry import CLUSTER, plant
@@ -22,7 +22,7 @@ def backup_without_log(patch: Patch) -> None:
 @plant(CLUSTER, "roles")
 def jobs_of_others_shown(patch: Patch) -> None:
     """A user who joined with a token can see every job."""
-    for module in (status_queries, authorization):
+    for module in (status_queries, ended_jobs, authorization):
         patch.set(module, "not_yours", lambda *job: "")
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from random import Random
 
 from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
-from tasksprint.selftest.workloads.edge_case_scripts import LIAR
 from tasksprint.selftest.workloads.job_plans import plan_script
 from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
@@ -57,8 +56,7 @@ class BusyCluster(CheckedCluster):
         self.is_equipped, self.needs_all_clients = "choosy" in self._scripts, "voted" in self._scripts
         for _ in range(world.between(2, 3)):
             self.add_client(start=False)
-        while self.needs_all_clients and self.clients[-1].name != LIAR:
-            self.add_client(start=False)
+        self._add_voters()
         for client in self.clients:
             client.mean_us = world.between(5, 100) * MS_US
             world.after(world.between(0, 100) * MS_US, self.client_faults.restart, client)

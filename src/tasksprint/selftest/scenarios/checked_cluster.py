@@ -130,6 +130,11 @@ class CheckedCluster(SimulatedCluster):
         idle_slots = IdleSlotChecker(lambda: self.clients, lambda: self.causes.has_leader())
         return [*cluster_checkers(), idle_slots, AnnouncementChecker(lambda: self.clients)]
 
+    def _add_voters(self) -> None:
+        """Add clients up to the one named LIAR. With roles, clients are named after their keys, and none lies."""
+        while self.needs_all_clients and len(self.clients) <= ord(LIAR[-1]) - ord("a"):
+            self.add_client(start=False)
+
     def _populate(self) -> None:
         """Create the clients, the jobs and the other participants."""
         world = self.world
@@ -138,8 +143,7 @@ class CheckedCluster(SimulatedCluster):
         for _ in range((1, 2, 2, 3, 3, 4)[world.between(0, 5)]):
             self.add_client(start=False)
         self.needs_all_clients = "voted" in first  # A task with a quorum needs two clients that agree on its result.
-        while self.needs_all_clients and self.clients[-1].name != LIAR:
-            self.add_client(start=False)
+        self._add_voters()
         for number in range(world.between(1, 3)):
             self.add_submitter(plan_job(world, number, self.folder), within_ms=8_000)
         for plan in protocol_violators(world):

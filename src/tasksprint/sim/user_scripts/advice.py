@@ -35,7 +35,7 @@ ACTOR = (
 )
 RERUN = (
     "A call ran again after a fault. Look for a call that depends on files, globals or other data which it changes, "
-    "and for a short timeout."
+    "for a short timeout, and for a result that depends on the order of `as_completed`."
 )
 DELAY = "Faults delay calls and move them to other processes. Look for a short timeout, and for state in a global."
 # What may explain an exception of a script that works outside the simulator, by the name of the exception.
