@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -44,6 +45,7 @@ def tutorial_script(version: str, hold: str = "") -> str:
     script = f"import os; os.system({inputs!r})\n" + whole.replace(
         local, next(text for text in (local, *others) if version in text)
     )
+    script = re.sub(r"(Executor\([^)]+)\)", r"\1, seed=1)", script).replace("Executor()", "Executor(seed=1)")
     return script.replace("import Executor", "import Cluster, Executor").replace("\n    return", f"{hold}\n    return")
 
 
