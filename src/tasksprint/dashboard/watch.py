@@ -225,8 +225,9 @@ class ClusterWatcher:
     async def _add_failed_tasks(self, rows: list[State]) -> None:
         """Tell the timeline which tasks have run a call that failed, because the clients do not know them all."""
         known, self._failed_tasks = self._failed_tasks, {}
-        for row in (it for it in rows if it["began_s"] + it["age_ms"] / 1_000 > time.time() - WINDOW_S):
-            key = row["job"], row.get("calls", {}).get("failures", 0)
+        failing = (row for row in rows if row.get("calls", {}).get("failures"))
+        for row in (it for it in failing if it["began_s"] + it["age_ms"] / 1_000 > time.time() - WINDOW_S):
+            key = row["job"], row["calls"]["failures"]
             if key not in known:
                 known[key] = []
                 with contextlib.suppress(ClusterError):  # A viewer gets only the counts.
