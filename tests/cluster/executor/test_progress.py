@@ -117,8 +117,9 @@ def test_why_and_jobs_say_that_a_script_has_raised(home):
             executor.submit(inverse, 0).result()
         (job,) = cluster.jobs()
         chosen = "--cluster", cluster.name
-        expected = f"job {job.id} failed: 0 of 1 calls, 1 failed. Its script raised ZeroDivisionError.\n"
-        assert command("why", job.id, *chosen) == expected
+        why = command("why", job.id, *chosen)
+        assert why.startswith(f"job {job.id} failed: 1 of 1 calls failed (call 1 (inverse) raised ")
+        assert why.endswith(". Its script raised ZeroDivisionError.\n")
         assert " failed " in command("jobs", *chosen).splitlines()[1]
 
 

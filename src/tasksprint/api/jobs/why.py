@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from tasksprint.api.jobs.script_account import describe_end, outcome_of
+from tasksprint.api.jobs.script_account import outcome_of
 from tasksprint.api.status import Row, add_client_activity, client_names, list_clients, printable_query
 from tasksprint.basics.units import counted, duration
 from tasksprint.submitter.connection import ClusterConnection
@@ -34,8 +34,9 @@ async def explain(connection: ClusterConnection, job_id: str, task: int | None =
     await add_client_activity(connection, [row for row in clients if row["client"] in words])
     jobs = await printable_query(connection, queries.ListJobs())
     job = next((job for job in jobs if job["job"] == job_id), None)
-    if job is not None and task is None and job["state"] == "done" and outcome_of(job).word != "done":
-        explanation["before"] = f"job {job_id} {describe_end(job)}"
+    if job is not None and task is None and job["state"] == "done" and (end := outcome_of(job)).word != "done":
+        details = explanation["before"].partition(": ")[2]  # What follows "job ID is done".
+        explanation["before"] = f"job {job_id} {end.word}{': ' * bool(details)}{details}. {end.reason}".strip()
     return {"job": job_id, **complete(explanation, 0 if job is None else job["number"], clients, jobs)}
 
 
