@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 from tasksprint.api.jobs.logs import departed_since, read_failures
 from tasksprint.api.jobs.lookup import is_internal
-from tasksprint.api.jobs.script_account import describe_end, mark_busy_actors, outcome_of, waits_for_script
+from tasksprint.api.jobs.script_account import mark_busy_actors, outcome_of, waits_for_script
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.basics.job_variables import hidden_in_status
@@ -135,8 +135,8 @@ class ClusterWatcher:
         """Return the status of a job, and what it is waiting for. Raise ClusterError if there is no such job."""
         job, state = await self.query(queries.JobStatus(job_id)), await self.state()
         row = job_row(job)
-        if end := describe_end(job):
-            why = end[0].upper() + end[1:]
+        if row["outcome"] and "calls" in job:
+            why = f"{row['outcome'].capitalize()}: {JobProgress.of_job(job)}. {row['failure']}".strip()
         elif job.get("waits_for_caller") and not row["waits_for_caller"]:
             why = "Its actors are answering calls."
         else:

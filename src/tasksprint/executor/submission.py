@@ -126,7 +126,8 @@ class Submission:
         identify = ticket_for or (self.resumer.tickets_for(function, once.name) if self.resumer else lambda _: None)
 
         def submit(each: tuple[Any, ...]) -> Call[Any]:
-            once.name = once.name if name_for is None else name_for(each)
+            if name_for is not None:
+                once.name = name_for(each)
             return self._submit(once, each, {}, identify(each), arrays, crash_retries, weigh(each), True)
 
         return submit

@@ -209,6 +209,7 @@ def is_array(value: Any) -> bool:
 
 def is_of_executor(kind: type) -> bool:
     """Return whether instances are futures or handles. Pickling one has effects, so it is done only for a call."""
+    # joblib's backend is the exception: its pickle has only settings, and a user's module may hold one.
     return str(kind.__module__).startswith("tasksprint.executor.") and kind.__name__ != "TasksprintBackend"
 
 

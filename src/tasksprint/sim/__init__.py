@@ -16,6 +16,6 @@ This package is what `tasksprint sim script.py` needs. `tasksprint.selftest` bui
 - `observers/` derives the chosen log independently of the code under test, and has the hooks for checkers.
 
 The same seed gives the same trace on every machine and with every PYTHONHASHSEED, so a failure can be replayed. A run
-with an Executor sends pickles, so it also needs the same versions of Python and Dask. If its calls write
-files, their real times enter the digests in its messages, so only the events repeat, and not the hash of the trace.
+with an Executor sends pickles, so it also needs the same versions of Python and Dask. If its calls write files, the
+events repeat but the trace's hash does not, because the files' real times enter its messages.
 """

@@ -36,12 +36,6 @@ def outcome_of(job: Mapping[str, Any]) -> Outcome:
     return Outcome("stopped" if progress.unfinished else "done")
 
 
-def describe_end(job: Mapping[str, Any]) -> str:
-    """Say how an Executor's job has ended. Return "" if it is running, or if its script has given no account."""
-    word, reason = outcome_of(job)
-    return f"{word}: {JobProgress.of_job(job)}. {reason}".strip() if word and "calls" in job else ""
-
-
 def waits_for_script(job: Mapping[str, Any]) -> bool:
     return bool(job.get("waits_for_caller")) and not job.get("calls", {}).get("busy_actors")
 
