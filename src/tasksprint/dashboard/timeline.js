@@ -9,7 +9,7 @@ const STRIP_PX = 18
 const FRAME_MS = 66
 const DELAY_S = 1.6 // The timeline is drawn this many seconds in the past, so that its data has already arrived.
 const EXPANDED_MAX = 12 // With at most this many machines, all are expanded by default.
-const FAILED_PX = 2 // The least height of the red part of a bar in which only some calls have failed.
+const FAILED_PX = 2 // The least height and width of the red part of a bar.
 const LOST_LISTED = 8
 const SILENT_S = 2.5 // A running task is drawn for at most this long after its machine's last answer.
 const machines = new Map() // Client id → the machine's data and elements.
@@ -195,19 +195,21 @@ function draw(machine) {
   if (!open) { strip(machine, context, x, width); drawDeaths(machine, context, x, width, height); return }
   context.fillStyle = palette.track
   for (let row = 0; row < rows; row += 1) context.fillRect(0, row * (ROW_PX + GAP_PX), width, ROW_PX)
+  const pixelS = (until - from) / width
   machine.rows.forEach((spans, row) => {
-    for (const span of spans) {
-      const [began, ended, busy, name, , count] = span
-      if (ended < from || began > until) continue
-      const failed = failuresIn(span)
-      const end = ended - 0.4 / (width / (until - from))
-      const red = failed && Math.max(FAILED_PX, (ROW_PX * failed) / count)
+    const shown = spans.filter(([began, ended]) => ended >= from && began <= until)
+    for (const [began, ended, busy, name] of shown) {
       context.fillStyle = palette.tasks[colour(name)]
       context.globalAlpha = Math.max(0.35, Math.min(1, busy / (ended - began || 1)))
-      box(began, end, row * (ROW_PX + GAP_PX), ROW_PX - red)
-      context.fillStyle = palette.bad
-      context.globalAlpha = 1
-      box(began, end, row * (ROW_PX + GAP_PX) + ROW_PX - red, red)
+      box(began, ended - 0.4 * pixelS, row * (ROW_PX + GAP_PX), ROW_PX)
+    }
+    // Failures are drawn last, so that the next calls do not cover a short one.
+    context.fillStyle = palette.bad
+    context.globalAlpha = 1
+    for (const span of shown.filter(failuresIn)) {
+      const [began, ended, , , , count] = span
+      const red = Math.max(FAILED_PX, (ROW_PX * failuresIn(span)) / count)
+      box(began, Math.max(ended - 0.4 * pixelS, began + FAILED_PX * pixelS), row * (ROW_PX + GAP_PX) + ROW_PX - red, red)
     }
   })
   context.globalAlpha = 0.75
