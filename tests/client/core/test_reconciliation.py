@@ -11,7 +11,7 @@ from tests.client.harness import INCARNATION, INFO, JOB, ClientHarness, assign, 
 from tasksprint.client.core import effects
 from tasksprint.client.core.checkpoints import KEY
 from tasksprint.client.core.records import AttemptState
-from tasksprint.view.client_changes import Cancel, Drop
+from tasksprint.view.client_changes import Cancel, Copy, Drop
 from tasksprint.view.results import checkpoints
 from tasksprint.wire import messages as wire
 
@@ -85,6 +85,16 @@ def test_a_copy_of_another_attempt_does_not_displace_a_wanted_result():
     harness = busy_harness()
     harness.client.copied((JOB, 1, 2), result(), harness.now)
     harness.view(INFO, keep(1, 2, 3), whole=True)
+    assert dropped(harness) == []
+
+
+def test_a_repeated_request_for_a_copy_does_not_fetch_over_the_first_copy():
+    harness = busy_harness()
+    harness.view(Copy(JOB, 9, 1, "other", "other:1"))
+    assert len(harness.take(effects.CopyResult)) == 1
+    harness.client.copied((JOB, 9, 1), result(), harness.now)
+    harness.view(INFO, keep(1, 2, 3), Copy(JOB, 9, 1, "other", "other:1"), whole=True)
+    assert harness.take(effects.CopyResult) == []
     assert dropped(harness) == []
 
 

@@ -332,8 +332,11 @@ class ClientCore:
                 if attempt is not None:
                     self._give_back(attempt, is_recall=change.is_recall)
             case Copy():
-                copy = effects.CopyResult(change.job, change.task, change.attempt, job.info.job_id, change.address)
-                self._effects.append(copy)
+                name = change.job, change.task, change.attempt
+                if (held := self.results.get(*name)) is not None:  # A second copy would overwrite the result's files.
+                    self.copied(name, held, self.now_ms)
+                else:
+                    self._effects.append(effects.CopyResult(*name, job.info.job_id, change.address))
             case JobEnded():
                 self._job_ended(job)
 
