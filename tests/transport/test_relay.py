@@ -10,10 +10,11 @@ from tests.transport.user import User, identity
 from tests.waiting import wait_until_async
 
 from tasksprint.limits import LINK_BUFFER_BYTES, MIB
-from tasksprint.transport import LinkAbsent, Server, connect_once
+from tasksprint.transport import LinkAbsent, LinkError, Server, connect_once
+from tasksprint.transport.dialer import request_relay
 from tasksprint.transport.relay import Receiver, Splice, relay_handlers
 from tasksprint.wire.messages import encode
-from tasksprint.wire.relay_messages import RelayReply
+from tasksprint.wire.relay_messages import RelayReply, RelayRequest
 
 
 @contextlib.asynccontextmanager
@@ -87,6 +88,25 @@ def test_only_the_end_of_the_dialer_counts_as_hanging_up(who):
                 await site.middle.close()
             await site.far.until(lambda: bool(site.far.closed))
             assert site.far.links[0].hung_up == (who == "dialer")
+
+    asyncio.run(main())
+
+
+def test_a_request_is_given_up_when_the_client_has_to_connect_to_its_coordinator_again():
+    async def main():
+        silent, me = User(), identity("client")
+        coordinator = Server(identity("coordinator"), {"relay": silent.handlers})
+        await coordinator.listen()
+        asking = asyncio.create_task(request_relay(coordinator.address, RelayRequest("far:1"), me))
+        await silent.until(lambda: bool(silent.payloads))
+        me.routes.reached("another:1", "client")
+        me.routes.reached(coordinator.address, "submit")
+        assert not (await asyncio.wait([asking], timeout=0.05))[0]
+        me.routes.reached(coordinator.address, "client")
+        with pytest.raises(LinkError, match="the connection to it broke"):
+            await asking
+        assert not me.routes.requests
+        await coordinator.close()
 
     asyncio.run(main())
 

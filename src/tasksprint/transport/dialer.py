@@ -240,12 +240,14 @@ async def request_relay(entry: str, request: RelayRequest, identity: Identity) -
         identity.routes.entry_failed(entry)
         raise
     link.send(encode(request))
-    error = "no answer"
+    error, give_up = "no answer", partial(link.abort, "the connection to it broke")
+    identity.routes.requests[give_up] = entry
     try:
         # The coordinator may have to connect to the leader, which then waits for a client to connect.
         await asyncio.wait([reply.error], timeout=2 * identity.timeouts.to_client(CONNECT_MS) / 1_000)
         error = reply.error.result() if reply.error.done() else error
     finally:
+        del identity.routes.requests[give_up]
         if error:
             link.close()
     if error:

@@ -6,6 +6,8 @@ failure there is a fault of that peer. It is not relayed, so that the loss of ma
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 RELAYED_KINDS = ("fetch", "submit")
 ENTRY_KINDS = ("client", "submit")  # A coordinator that accepts one of these connections can relay others.
 ENTRIES_MAX = 8
@@ -25,6 +27,8 @@ class Routes:
         self._entries: tuple[str, ...] = ()  # The coordinators that can relay, best first.
         self._reached: set[str] = set()
         self.head_start_ms = HEAD_START_MS
+        # The unanswered requests for a relay: the function that gives one up, and the coordinator that was asked.
+        self.requests: dict[Callable[[], None], str] = {}
 
     def entry_to(self, address: str, kind: str) -> str:
         """Return the coordinator through which a connection may be relayed, or "" if it must be direct."""
@@ -40,6 +44,9 @@ class Routes:
         if len(self._reached) >= REACHED_MAX:
             self._reached = set(self._entries)
         self._reached.add(address)
+        if kind == "client":  # The coordinator may have lost power, and with it the requests, without a reset.
+            for give_up in [give_up for give_up, entry in self.requests.items() if entry == address]:
+                give_up()
         if kind in ENTRY_KINDS:
             self._entries = (address, *self._others(address))[:ENTRIES_MAX]
         elif kind == "fetch":
