@@ -122,6 +122,7 @@ class Rules:
     limits_stalls: bool = _since(10)  # A task fails if its clients keep stalling, and it has to start again each time.
     refuses_replays: bool = _since(10)  # An actor that cannot be saved fails instead of repeating its calls.
     copies_detached_results: bool = _since(10)  # A named Executor's uploads and results are kept on two machines.
+    hosts_on_repaired_clients: bool = _since(10)  # An actor may return to a faulty client once that has restarted.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -68,6 +68,18 @@ def test_an_actor_says_so_if_the_only_client_with_room_has_failed_to_run_it():
     assert first.row["client"] == "a" and "have failed to run it" in second.row["reason"]
 
 
+@pytest.mark.parametrize("kind", ["start", "unfit"])
+def test_a_waiting_actor_returns_to_a_faulty_client_that_has_restarted(kind):
+    stage, caller = stage_with("a", "b", slots=1)
+    _, second = ActorCaller(caller), ActorCaller(caller)
+    second.host.failed(second.number, kind=kind)
+    stage.tick("a", "b", times=3)
+    assert second.row["state"] == "waiting"
+    stage.join("b", slots=1)
+    stage.tick("a", "b")
+    assert (second.row["state"], second.row["client"]) == ("busy", "b")
+
+
 def test_an_actor_takes_its_gpus_from_queued_tasks_until_it_stops():
     one = list(gpu_labels.offered(1))
     stage, caller = stage_with("a", labels=one)

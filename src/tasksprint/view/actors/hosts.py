@@ -12,7 +12,7 @@ from __future__ import annotations
 from tasksprint.view.placement import backoff, capacity, gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import PARKED, READY, Actor, Client, JobState, Need, Task
-from tasksprint.view.tasks import attempts
+from tasksprint.view.tasks import attempts, failover
 
 
 def host_of(state: ClusterState, actor: Actor) -> Client | None:
@@ -46,11 +46,13 @@ def usable(state: ClusterState, job: JobState, actor: Actor, task: Task) -> list
 
     Faulty clients count only if there is no other, so that a step that fails everywhere uses up its retries.
     """
-    clients = could_host(state, actor)
-    healthy = [one for one in clients if one.id not in task.unfit and not backoff.is_paused(state, one, job.number)]
+    clients, unfit = could_host(state, actor), task.unfit
+    if state.rules.hosts_on_repaired_clients:
+        unfit = tuple(name for name in unfit if not failover.has_restarted(state, job, task, name))
+    healthy = [one for one in clients if one.id not in unfit and not backoff.is_paused(state, one, job.number)]
     if healthy or backoff.may_return(state, job):
         return healthy
-    return [one for one in clients if one.id not in task.unfit] or clients
+    return [one for one in clients if one.id not in unfit] or clients
 
 
 def best(clients: list[Client], actor: Actor, task: Task) -> Client | None:
