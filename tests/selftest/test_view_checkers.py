@@ -257,6 +257,23 @@ def test_a_slot_must_not_stay_idle_while_there_is_a_leader() -> None:
         check_at(3)
 
 
+def test_a_task_that_has_ended_does_not_wait_for_a_slot_while_its_report_is_on_its_way() -> None:
+    slots, session = SimpleNamespace(slots=2, memory=0, gpus=0, waiting=list), SimpleNamespace(known=1 << 30)
+    held, job = {(1, 1, 1)}, SimpleNamespace(info=SimpleNamespace(job=1, job_id="job"), attempts={})
+    results = SimpleNamespace(has=lambda *name: name in held)
+    agent = SimpleNamespace(core=SimpleNamespace(slots=slots, session=session, jobs={1: job}, results=results))
+    client: Any = SimpleNamespace(id="c", agent=agent, is_up=True, paused=False)
+    checker = IdleSlotChecker(lambda: [client], lambda: True)
+    checked = CheckedMachine(checker).with_job(start(1))
+    checked.apply(NewRules(RULES.newest))
+    for second in (0, 2):
+        checker.periodic_check(checked.machine, second * SECOND_US, "", frozenset())
+    held.clear()
+    checker.periodic_check(checked.machine, 3 * SECOND_US, "", frozenset())
+    with fails("idle"):
+        checker.periodic_check(checked.machine, 4 * SECOND_US, "", frozenset())
+
+
 def test_an_inconsistent_state_is_detected() -> None:
     checker = StateChecker()
     checked = CheckedMachine(checker).with_job(start(1))

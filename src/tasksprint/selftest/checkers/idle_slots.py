@@ -74,6 +74,9 @@ class IdleSlotChecker(Checker):
         gpus -= state.clients[client].reserved.gpus
         starting, waiting = [], core.slots.waiting()
         for job in core.jobs.values():
+            # A task that has ended does not wait, although its report may not have reached a leader.
+            given = state.clients[client].attempts.get(job.info.job, {}).items()
+            served.update((job.info.job_id, it) for it, one in given if core.results.has(job.info.job, it, one.number))
             for (number, task, _), attempt in job.attempts.items():
                 name, known = (job.info.job_id, task), state.clients[client].attempts.get(number, {}).get(task)
                 if attempt.state is AttemptState.WAITING and known is not None and known.kind == READY:
