@@ -85,6 +85,7 @@ class SimulatedCaller(SimulatedUser):
         spec = JobSpec(self.name, [], ["node"], b"{}", self.seed)
         try:
             calls = await CallerJob.open(connection, spec, self.name if self.stays else "", grace_s=GRACE_S)
+            calls.results.parent_folder = self.cluster.folder  # The default has the real process id in its name.
             self.job_ids.append(calls.job_id)
             await self._drive(calls)
             await calls.close()
