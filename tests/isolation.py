@@ -1,6 +1,7 @@
 """Keeps the test modules that run in one process from disturbing each other."""
 
 import gc
+import logging
 import re
 import sys
 import threading
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 from tests.waiting import wait_until
 
+from tasksprint.cli.daemons.daemon_log import NonBlockingHandler
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.integrations import shared_executors
 from tasksprint.programs.private import MEETING_PLACE
@@ -73,3 +75,14 @@ def _only_own_daemons(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(MEETING_PLACE, str(tmp_path_factory.mktemp("daemons")))
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_daemon_log_left():
+    """Undo the set-up of logging by a daemon's command that a test has run in this process."""
+    level = logging.root.level
+    yield
+    for handler in [each for each in logging.root.handlers if isinstance(each, NonBlockingHandler)]:
+        logging.root.removeHandler(handler)
+    logging.root.setLevel(level)
+    logging.raiseExceptions = True
