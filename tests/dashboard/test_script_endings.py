@@ -7,6 +7,9 @@ from contextlib import contextmanager
 import pytest
 from tests.dashboard import browser
 from tests.dashboard.live import dashboard, listed, text
+from tests.waiting import wait_until
+
+from tasksprint.submitter.own_clusters import own_clusters
 
 pytest.importorskip("uvicorn")
 pytestmark = [pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed"), pytest.mark.slow]
@@ -44,6 +47,7 @@ def script(path, ending=IN_BLOCK, bad=None, count=300):
     with subprocess.Popen([sys.executable, path], cwd=path.parent, text=True, **pipes) as process:
         try:
             process.stdout.readline()
+            wait_until(lambda: process.pid in (own.pid for own in own_clusters()))  # It starts in the background.
             process.go = lambda: print(file=process.stdin, flush=True)
             yield process
         finally:
