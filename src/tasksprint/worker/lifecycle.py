@@ -12,7 +12,7 @@ import io
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
@@ -81,9 +81,25 @@ def finish() -> None:
             stream.flush()
     # A call may have replaced these by files, which are closed below.
     standard = sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
-    # Go from newest to oldest, because a wrapper is newer than the file that it wraps and must be closed first.
-    for each in reversed(gc.get_objects()):
-        if issubclass(type(each), _FILE) and not any(each is stream for stream in standard):
+    for each in sorted(_files(gc.get_objects()), key=_layers, reverse=True):
+        if not any(each is stream for stream in standard):
             with suppress(Exception):
                 if each.writable():
                     each.close()
+
+
+def _files(objects: Iterable[Any]) -> list[Any]:
+    return [each for each in objects if issubclass(type(each), _FILE)]
+
+
+def _layers(file: Any) -> tuple[int, bool]:
+    """Return a key that is larger for a wrapper, which must be closed first, than for each file below it."""
+    found, waiting = {id(file)}, [file]
+    while waiting:
+        parts = gc.get_referents(waiting.pop())
+        for inner in _files([*parts, *gc.get_referents(*(part for part in parts if type(part) is dict))]):
+            if id(inner) not in found:
+                found.add(id(inner))
+                waiting.append(inner)
+    # A buffer can refer back to its owner, as that of `GzipFile` does since Python 3.12.
+    return len(found), not issubclass(type(file), (io.BufferedWriter, io.RawIOBase))
