@@ -88,7 +88,7 @@ def test_a_killed_client_stays_with_its_lost_calls(tmp_path):
     ):
         future = executor.submit(wait_for, cluster.shared / "go")
         try:
-            page.until("[...document.querySelectorAll('canvas')].some((each) => /^1 slots/.test(each.ariaLabel))")
+            page.until(f"{text('#legend li')}.includes('wait_for')")  # The caller's code occupies the slot first.
             ids = cluster.client_ids()
             (row,) = [row for row in cluster.status()["clients"] if row["ready"]]
             (survivor,) = set(ids.values()) - {row["client"]}
