@@ -100,7 +100,8 @@ def test_the_exit_of_a_node_after_sigterm_is_reported_with_a_delay() -> None:
     node._loop, node._child = loop, Mock(tail="", trouble="")
     node._exited(-signal.SIGTERM)
     assert node.ended and not owner.mock_calls
-    _, report_exit, code = loop.call_later.call_args.args
+    delay_s, report_exit, code = loop.call_later.call_args.args
+    assert delay_s >= 1, "a busy machine delivers the signals this far apart"
     report_exit(code)
     owner.node_ended.assert_called_once()
 

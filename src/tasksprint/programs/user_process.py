@@ -27,7 +27,8 @@ _logger = logging.getLogger(__name__)
 # The kinds of exit that this process requested, and that therefore are not the program's fault.
 WANTED = frozenset(["closed", "killed"])
 # How long to wait before reporting that SIGTERM ended a program, in case this daemon is about to get the signal too.
-SIGTERM_DELAY_S = 0.1
+# Slurm signals one process after another, which takes a while on a busy machine.
+SIGTERM_DELAY_S = 2.0
 # Long timers run in steps of this length. If a step fires later than planned by more than this length, the process is
 # assumed to have been suspended, and the step is repeated.
 TIMER_STEP_MS = 2_000
@@ -209,7 +210,7 @@ class UserProcess(ABC):
         self.ended = True
         if code == -signal.SIGTERM and self._end_reason is None:
             # At the end of an allocation, Slurm sends SIGTERM to all processes, so this daemon may be about to get it
-            # too. Wait briefly, so that the work is then returned to the cluster instead of being counted as failed.
+            # too. Wait, so that the work is then returned to the cluster instead of being counted as failed.
             self._loop.call_later(SIGTERM_DELAY_S, self._report_exit, code)
         else:
             self._report_exit(code)
