@@ -35,6 +35,12 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.fixture(autouse=True)
+def _own_directory(tmp_path, monkeypatch):
+    """The files that calls write come back to the script's directory."""
+    monkeypatch.chdir(tmp_path)
+
+
 @pytest.fixture
 def first_on_small(cluster):
     """Yield an Executor, and a function that frees the healthy client once the small disk has failed a task."""
