@@ -149,7 +149,8 @@ def test_map_refuses_what_ssh_cannot_do(home, words, advice):
 @pytest.mark.parametrize("name", [None, "lab"])
 def test_the_error_names_each_machine_if_none_starts(home, name):
     ssh = stand_in("echo 'ssh: Could not resolve hostname' >&2; exit 255")
-    with pytest.raises(ClusterError, match="no machine could be started: a cannot be resolved.*; b cannot be resolved"):
+    in_any_order = r"no machine could be started: ([ab]) cannot be resolved.*; (?!\1)[ab] cannot be resolved"
+    with pytest.raises(ClusterError, match=in_any_order):
         Cluster.ssh(["a", "b"], name=name, ssh=ssh)
     assert not list(home.glob("clusters/*.json"))
 

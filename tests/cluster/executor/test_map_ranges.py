@@ -328,6 +328,7 @@ def test_nested_calls_of_an_item_move_to_the_cluster_and_run_once(executor, rang
     assert runs(folder) == collections.Counter(range(4))
 
 
+@pytest.mark.warns
 def test_an_item_moves_away_from_a_machine_that_lacks_a_module(cluster, ranges):
     def needs_module(number):
         if number % 10 == 5 and "client-1" in os.environ["HOME"]:
