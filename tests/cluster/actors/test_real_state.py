@@ -30,6 +30,11 @@ def local():
         yield executor.options(cores=0)
 
 
+def warnings_but_for_kills(caplog):
+    """The warning of a kill comes a second later, so it may be that of an earlier test."""
+    return [message for message in caplog.messages if "a try has failed: the node was ended by SIGKILL" not in message]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[pytest.mark.slow] if kind.needs else []) for kind in real_kinds.ALL]
@@ -72,7 +77,7 @@ def test_a_check_leaves_the_live_process_alone_and_is_not_repeated(local, tmp_pa
     local.save(actor).result()
     assert (tmp_path / "loads").read_text() == "x"
     os.kill(actor.pid().result(), signal.SIGKILL)
-    assert (actor.serve().result(), caplog.text) == (1, "")
+    assert (actor.serve().result(), warnings_but_for_kills(caplog)) == (1, [])
 
 
 @pytest.mark.parametrize("losing", ["__getstate__", "__setstate__", "neither"])
@@ -140,7 +145,7 @@ def test_a_state_that_only_the_live_process_can_load_is_saved(local, caplog):
         def __setstate__(self, process):
             assert process == os.getpid()
 
-    assert (local.save(local.actor(Bound)).result(), caplog.text) == (None, "")
+    assert (local.save(local.actor(Bound)).result(), warnings_but_for_kills(caplog)) == (None, [])
 
 
 def test_an_actor_does_not_continue_without_its_working_directory(local, tmp_path):
