@@ -62,3 +62,8 @@ def test_a_drained_machine_stays_only_if_its_timeline_is_known(poll):
     poll.watch(a=[running(1)])
     rows = [{"client": name, "silent_ms": 1_000, "address": "host:1", "drained": True} for name in ("a", "unseen")]
     assert [row["client"] for row in poll.monitor.departed(rows)] == ["a"]
+
+
+def test_a_machine_that_dies_during_its_poll_keeps_its_bars(poll):
+    poll.watch(a=[running(1)], b=[])
+    assert poll([1], a=None, b=[]) == {"call 1": (1, "")}

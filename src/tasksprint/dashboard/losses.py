@@ -44,7 +44,7 @@ class Losses:
         self,
         losses: Sequence[Row],
         now_s: float,
-        last_running: Callable[[str], Sequence[RunningTask]],
+        last_running: Callable[[str, int], Sequence[RunningTask]],
         runs: Mapping[tuple[int, int], SeenRun],
     ) -> list[Row]:
         """Return the losses for the page. `runs` has the (job, task) of what the clients have just reported."""
@@ -52,7 +52,7 @@ class Losses:
         for loss in losses:
             if loss["silent_ms"] < KEPT_S * 1_000:
                 key = loss["client"], loss["session"]
-                row = self._known[key] = known.get(key) or _row(loss, now_s, last_running(loss["client"]))
+                row = self._known[key] = known.get(key) or _row(loss, now_s, last_running(*key))
                 for task in row["tasks"]:
                     run = runs.get((task["job"], task["task"]))
                     if run is not None and not task["again"] and run.until_s > row["at_s"] - CLOCK_ERROR_S:

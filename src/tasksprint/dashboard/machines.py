@@ -225,9 +225,13 @@ class ActivityMonitor:
     def losses(self, rows: list[State]) -> list[State]:
         """Return the leader's list of losses as the page needs it. That list must be newer than the latest poll."""
 
-        def last_running(client: str) -> list[RunningTask]:
+        def last_running(client: str, session: int) -> list[RunningTask]:
             machine = self.by_client.get(client)
-            return [] if machine is None else machine.last_running
+            if machine is None:
+                return []
+            if machine.is_alive and machine.incarnation == session:  # The leader has ended it during the latest poll.
+                return machine.running_tasks(self.internal_jobs)
+            return machine.last_running
 
         return self._losses.update(rows, time.time(), last_running, self._runs)
 
