@@ -22,6 +22,7 @@ def simulate(number):
 
 
 def wait_for(path):
+    path.with_suffix(".awaited").touch()
     while not os.path.exists(path):
         time.sleep(0.01)
 
@@ -89,10 +90,11 @@ def test_a_killed_client_stays_with_its_lost_calls(tmp_path):
         future = executor.submit(wait_for, cluster.shared / "go")
         try:
             page.until(f"{text('#legend li')}.includes('wait_for')")  # The caller's code occupies the slot first.
+            wait_until((cluster.shared / "go.awaited").exists)
+            time.sleep(3)  # The lost run must be long enough to be seen.
             ids = cluster.client_ids()
             (row,) = [row for row in cluster.status()["clients"] if row["ready"]]
             (survivor,) = set(ids.values()) - {row["client"]}
-            time.sleep(3)  # The lost run must be long enough to be seen.
             cluster.kill(row["labels"][0])
             lost = page.until(f"{text('.dead .lost')}.match(/.*ran again.*/)?.[0]")
         finally:
