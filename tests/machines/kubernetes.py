@@ -114,7 +114,8 @@ class PodHost:
         fields = {"metadata.name": self._pod["metadata"]["name"], "status.podIP": self.host.address}
         variables = {"PATH": "/run/bin:/usr/bin:/bin", "HOME": "/", "TASKSPRINT_SANDBOX": "none"}
         for row in self._container["env"]:
-            variables[row["name"]] = row.get("value") or fields[row["valueFrom"]["fieldRef"]["fieldPath"]]
+            source = row.get("valueFrom")  # The API server omits a value that is empty.
+            variables[row["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else row.get("value", "")
         # The virtual hosts share /tmp.
         settings = [f"{name}={value.replace(PRIVATE_SECRET, '/run/secret')}" for name, value in variables.items()]
         return ["env", "--ignore-environment", "--chdir=/", *settings, *self._user, *words]
