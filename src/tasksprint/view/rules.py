@@ -123,6 +123,7 @@ class Rules:
     refuses_replays: bool = _since(10)  # An actor that cannot be saved fails instead of repeating its calls.
     copies_detached_results: bool = _since(10)  # A named Executor's uploads and results are kept on two machines.
     hosts_on_repaired_clients: bool = _since(10)  # An actor may return to a faulty client once that has restarted.
+    forgets_dropped_copies: bool = _since(10)  # A drain does not wait for the copy of a result that has been dropped.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -85,6 +85,21 @@ def test_released_results_are_not_copied() -> None:
     assert list(held) == [4], "a result that was released during the copy is dropped"
 
 
+def test_the_copy_of_a_released_result_is_not_awaited() -> None:
+    stage, first, second = with_results(2)
+    stage.apply(Drain("a"))
+    stage.tick("a", "b")
+    assert len(copies(second)) == 2
+    stage.decide(1, Release(1))
+    stage.tick("a", "b", times=6)
+    assert not departs(first), "the other result is still needed"
+    second.report(Copied(1, 2, 1, digest_of("1/2")))
+    stage.tick("a", "b")
+    assert departs(first)
+    second.report(NotCopied(1, 1, 1, "no such attempt"))
+    assert not stage.machine.world.clients["a"].unreached
+
+
 def test_another_client_takes_over_when_a_copying_client_dies_or_fails() -> None:
     stage, first, second = with_results()
     third = stage.join("c", slots=8)

@@ -122,6 +122,8 @@ def advance(state: ClusterState) -> None:
         assert draining is not None
         if draining.departs:
             continue
+        if state.rules.forgets_dropped_copies:
+            result_copies.forget_dropped(state, client)
         hand_over(state, client, draining)
         state.current_job = NO_JOB
         settled = state.time_ms - draining.since_ms >= INVENTORY_MS

@@ -93,6 +93,16 @@ def forget(state: ClusterState, job: JobState, task: Task, copier: Client) -> Cl
     return None
 
 
+def forget_dropped(state: ClusterState, source: Client) -> None:
+    """Remove the records of the pending copies of results that `source` no longer holds.
+
+    Such a copy fails only after several timeouts, because the source takes its result for one that is yet to be made.
+    """
+    for job, task in [(job, task) for job, copies in source.copies.items() for task in copies]:
+        if task not in source.holds.get(job, NO_RESULTS):
+            end_one(state, source, job, task)
+
+
 def end_one(state: ClusterState, source: Client, job: int, task: int) -> None:
     del source.copies[job][task]
     if not source.copies[job]:
