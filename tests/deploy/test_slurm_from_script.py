@@ -27,7 +27,7 @@ COMMANDS = {
         cat > "$QUEUE/../script"
         : > "$QUEUE/7"
         case "$*" in *--hold*) ;; *)
-            "$PYTHON" -c 'import os; os.posix_spawnp("job", ["job"], os.environ, setsid=True)' > "$QUEUE/../log" 2>&1
+            "$PYTHON" -c 'import subprocess; subprocess.Popen("job", start_new_session=True)' > "$QUEUE/../log" 2>&1
         esac
         echo 7""",
     "job": """

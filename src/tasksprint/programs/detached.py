@@ -15,12 +15,11 @@ from tasksprint.programs import forks
 
 def start_detached(command: Sequence[str], log: Path) -> int:
     """Start a program in a new session, with its output appended to `log`. Return its process id."""
-    streams = [
-        (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-        (os.POSIX_SPAWN_OPEN, 1, str(log), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
-    ]
-    actions = [*streams, (os.POSIX_SPAWN_DUP2, 1, 2)]
-    return os.posix_spawn(command[0], list(command), os.environ, file_actions=actions, setsid=True)
+    # `os.posix_spawn` can create a session only if Python was built with a recent C library.
+    with open(log, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as file, forks.postponed:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True)
+    process.returncode = 0  # Otherwise `subprocess` would warn that it still runs, and later reap it.
+    return process.pid
 
 
 def has_exited(pid: int) -> bool:
