@@ -36,6 +36,7 @@ from tasksprint.executor.actors.suspended import BLOCKED_S, SuspendedCalls
 from tasksprint.executor.files.task_files import TaskFiles
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import HAS_CORES
+from tasksprint.executor.runtime.task_builder import PYTHON
 from tasksprint.limits import SAVING_ARGS_BYTES, SAVING_INPUTS
 from tasksprint.pickling import blobs
 from tasksprint.submitter.caller_job import End
@@ -127,6 +128,13 @@ class ActorChain(Resident):
         self.residents.request_report()
 
     def enqueue(self, call: MethodCall) -> None:
+        if self.tasks.setups.python not in ("", PYTHON) and not (isinstance(call, Restart) and call.request):
+            reason = (
+                f"the {self} has code of Python {self.tasks.setups.python}, which Python {PYTHON} cannot run. To give "
+                f"it new code and keep its state, call ex.restart(ex.get_actor({self.name!r}), {self.definition.kind})"
+            )
+            self.residents.reject(call, outcomes.ActorFailed(reason))
+            return
         if self.error is not None and isinstance(call, Restart) and self._states.safe:
             self.error = None
             self.residents.add_again(self)
