@@ -12,7 +12,8 @@ from collections.abc import KeysView
 from contextlib import suppress
 from inspect import signature
 from operator import getitem, is_
-from types import FunctionType
+from pickle import PicklingError
+from types import FunctionType, MappingProxyType
 from typing import Any
 
 from tasksprint.pickling import blobs, by_value, effects, layout
@@ -26,9 +27,15 @@ def reduce(value: Any, held: set[int]) -> Any:
     if (whole := dict_behind(value)) is not None and (not issubclass(kind, KeysView) or _is_small_data(whole)):
         # A dict that holds its own view is usually an instance's, and the copy of that instance gets another one.
         return NotImplemented if id(value) in map(id, whole.values()) else reduce_view(value)
+    if not issubclass(kind, by_value.NAMED) and _has_view_of_itself(own_dict(value)):
+        raise PicklingError("it has a view of its own attributes")
     if _is_prepared_by_first_call(kind):
         return getitem, ((by_value.Call(kind), by_value.Call(object.__new__, kind)), 1), value.__getstate__()
     return reduce_with_dict(value) if shares_dict(kind) else _reduce_weak(value, held)
+
+
+def _has_view_of_itself(whole: Any) -> bool:
+    return any(type(each) is MappingProxyType and dict_behind(each) is whole for each in [*dict.values(whole)])
 
 
 def _is_small_data(whole: Any) -> bool:
