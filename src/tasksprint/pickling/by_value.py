@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ast
 import builtins
 import copyreg
 import dataclasses
 import functools
 import io
+import itertools
 import operator
 import pickle
 import sys
@@ -85,6 +87,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return reduce_code(value)
         if kind is CachedFunction and not is_importable(value):
             return reduce_cached(value)
+        if kind is itertools.count:
+            return reduce_count(value)
         if kind is functools.cached_property:
             return functools.cached_property, (value.func,), {"attrname": value.attrname}
         if kind is typing.NewType and not is_importable(value):
@@ -205,6 +209,13 @@ def reduce_code(value: types.CodeType) -> Any:
     """Reduce a code object as cloudpickle does, but keep the name of its file for tracebacks."""
     make, parts = cloudpickle.Pickler.dispatch_table[types.CodeType](value)
     return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
+
+
+def reduce_count(value: itertools.count[Any]) -> Any:
+    """Reduce a counter of plain numbers. From Python 3.14, only its `repr` shows its state."""
+    with suppress(ValueError, SyntaxError):
+        return itertools.count, ast.literal_eval(repr(value).removeprefix("count")[:-1] + ",)")
+    return NotImplemented
 
 
 def reduce_method(value: types.MethodType) -> Any:
