@@ -291,6 +291,11 @@ def has_placeholders(weak: Any) -> bool:
     return not all(issubclass(type(it), ref) for it in (data if type(weak) is WeakKeyDictionary else data.values()))
 
 
+def is_descriptor(kind: type) -> bool:
+    """Return whether an instance is a method, a property or the like. A `partial` is data, even if it has `__get__`."""
+    return hasattr(kind, "__get__") and kind.__get__ is not getattr(partial, "__get__", None)
+
+
 def functions_in(descriptor: Any) -> dict[Step, Any]:
     """Return the functions of a property, a static method or a class method, and {} for any other value."""
     names = DESCRIPTORS.get(type(descriptor), ())

@@ -206,7 +206,7 @@ def _is_raw_memory(value: Any) -> bool:
 
 @layout.once_per_class
 def _may_lose(kind: type) -> bool:
-    if hasattr(kind, "__get__"):  # A method or property is part of a class's definition.
+    if layout.is_descriptor(kind):  # A method or property is part of a class's definition.
         return False
     if not layout.is_open(kind):
         return layout.library_name(kind) not in _FAITHFUL

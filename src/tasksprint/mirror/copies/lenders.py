@@ -155,4 +155,4 @@ def _loads_alone(value: Any, holder: Subject) -> bool:
 def _is_data(attribute: Any, holder: type) -> bool:
     if type(attribute) is FunctionType:  # A closure that was made elsewhere may hold the parts of other globals.
         return bool(attribute.__closure__) and not attribute.__qualname__.startswith(f"{holder.__qualname__}.")
-    return not hasattr(type(attribute), "__get__")
+    return not layout.is_descriptor(type(attribute))

@@ -49,7 +49,7 @@ def _first_setting(kind: type) -> str:
     from tasksprint.pickling.copy_check import lost_state
 
     for name, held in vars(kind).items():
-        if _is_of_library(type(held)) and not hasattr(type(held), "__get__"):
+        if _is_of_library(type(held)) and not layout.is_descriptor(type(held)):
             lost = [""]  # If its constructor needs arguments, the whole object counts as a difference.
             with suppress(Exception):
                 lost = lost_state(held, type(held)(), budget=trial_copies.COMPARED_OBJECTS)

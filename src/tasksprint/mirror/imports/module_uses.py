@@ -14,7 +14,7 @@ from tasksprint.mirror.imports import library_stores
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
 from tasksprint.pickling import bytecode, effects
 from tasksprint.pickling.effects import ASSIGNS, Effect
-from tasksprint.pickling.layout import has_identity, is_proxy, own_dict
+from tasksprint.pickling.layout import has_identity, is_descriptor, is_proxy, own_dict
 from tasksprint.pickling.module_locations import is_library
 
 _FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
@@ -66,7 +66,7 @@ class ModuleUses:
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Follow the path of an effect, whose variable has this value."""
-        is_only_called = hasattr(type(value), "__get__") and effect.path[1:2] in ((), (effects.RESULT,))
+        is_only_called = is_descriptor(type(value)) and effect.path[1:2] in ((), (effects.RESULT,))
         is_function = is_only_called or type(value) is FunctionType
         if _may_change(effect, value) and not is_function and (owner := place_of(value)):
             self.places[owner] = None
@@ -85,7 +85,7 @@ class ModuleUses:
             module, holder = (own_dict(value)["__name__"], "") if is_module else name_of(value)
             place = Place(module, holder, name)
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
-            is_data = _may_change(effect, value) and not hasattr(type(value), "__get__") and not name.startswith("__")
+            is_data = _may_change(effect, value) and not is_descriptor(type(value)) and not name.startswith("__")
             if (effect.action, position) == (ASSIGNS, len(effect.path)):
                 self.assigned.add(place)
             if is_library(place.module) and (is_data or place in self.assigned):

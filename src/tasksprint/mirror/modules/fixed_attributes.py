@@ -57,7 +57,7 @@ def is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -
     is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
     if not (is_reserved or kind in layout.DESCRIPTORS):
         return False
-    if not (is_assigned or hasattr(kind, "__get__")):
+    if not (is_assigned or layout.is_descriptor(kind)):
         return not _is_set_by_user(holder, name, script_code)
     functions = layout.functions_in(value).values() or [value]
     is_changed = id(value) in script_code.uses.written_into and (kind is FunctionType or kind in layout.DESCRIPTORS)

@@ -189,7 +189,7 @@ class ModuleObjects:
         if type(value) is FunctionType or (place := alias or place_of(value)) is None:
             return None
         is_plain = str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]
-        is_function = callable(value) and hasattr(type(value), "__get__") and place not in self.script.uses.places
+        is_function = callable(value) and layout.is_descriptor(type(value)) and place not in self.script.uses.places
         if (has_state or is_plain) and not (is_function or alias or place in self._initialized):
             root = self.root_at(place._replace(is_internal=not has_state))
             return None if root is None else self._number(value, root, place.name)

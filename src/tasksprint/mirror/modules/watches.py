@@ -101,4 +101,4 @@ def _may_change(value: Any) -> bool:
     """Return whether a leaf can change in place, and a worker would not see that by itself."""
     is_mutable = layout.has_identity(type(value)) or issubclass(type(value), tuple | frozenset)
     is_mutable &= type(value) not in _LOCKS
-    return is_mutable and not hasattr(type(value), "__get__") and not shared_memory.is_mapped(value)
+    return is_mutable and not layout.is_descriptor(type(value)) and not shared_memory.is_mapped(value)

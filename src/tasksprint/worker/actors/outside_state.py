@@ -22,7 +22,7 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.pickling import blobs, transient
-from tasksprint.pickling.layout import MISSING, SET_BY_PYTHON, has_identity
+from tasksprint.pickling.layout import MISSING, SET_BY_PYTHON, has_identity, is_descriptor
 from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.sdk.thread_frames import current_frames
@@ -213,7 +213,7 @@ class OutsideState:
                 if is_own_class and value not in owners:
                     owners.append(value)
         # Libraries keep their own data under special names, so such data counts only if a function uses it.
-        if data := {place: value for place, value in special.items() if not hasattr(type(value), "__get__")}:
+        if data := {place: value for place, value in special.items() if not is_descriptor(type(value))}:
             functions = map(_function_of, [*special.values(), *(each.value for each in found.values())])
             used = {name for each in functions if type(each) is FunctionType for name in each.__code__.co_names}
             found |= {place: content_of(value, traversal) for place, value in data.items() if place.name in used}
@@ -234,7 +234,7 @@ def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
     for route, value in parts:
         kind: Any = type(value)
         is_instance = kind.__dictoffset__ and not issubclass(kind, (type, FunctionType, ModuleType, Enum))
-        is_unique = has_identity(kind) and not hasattr(kind, "__get__")  # `follow` would not return a descriptor.
+        is_unique = has_identity(kind) and not is_descriptor(kind)  # `follow` would not return a descriptor.
         is_closure = kind is FunctionType and len(route) == 2 and "<locals>" in value.__qualname__
         if id(value) in found or not (is_instance or is_unique or is_closure or kind is tuple):
             continue
