@@ -121,4 +121,5 @@ def _hiding(hidden: Sequence[str | Path], visible: Sequence[str | Path], has_nam
     if not _unshare():
         return []
     paths = [sorted({os.path.realpath(path) for path in each} - {"/"}) for each in (hidden, visible)]
+    paths[1] = sorted({*paths[1], *map(os.path.abspath, visible)} - {"/"})  # A hidden link may lead to Python.
     return [*_unshare(), *HIDE_AND_RUN, json.dumps([*paths, has_namespaces])]

@@ -189,6 +189,7 @@ def test_an_fsspec_store_supports_hidden_names_partitions_and_change_detection()
         for url in ("memory://_set", "memory://_set/*/*.jsonl"):
             assert read(url).items == [{"a": 1, "year": 2024}]
         listing = Selection().listing("memory://_set")
+        store.rm("/_set/year=2024/x.jsonl")  # This store reports only when a file was created.
         store.pipe("/_set/year=2024/x.jsonl", b'{"a": 2}')
         with pytest.raises(InputChanged, match="was written to"):
             read_listing(listing, ReadOptions())

@@ -207,9 +207,11 @@ def test_versions_and_entry_points_are_known_before_the_installation(call):
     both("reader", "2", code={"reader.py": "A = 5", "INFO/entry_points.txt": "[formats]\nr = reader:A"})
     install("machine", "reader", "1")
     start = "from importlib.metadata import *\n"
-    assert call(f"{start}print(version('Reader'), *entry_points(group='formats').names)") == "2 r" and not installed()
+    assert call(f"{start}print(*entry_points(group='formats').names)") == "r"
     assert call(f"{start}print('reader' in [it.metadata['Name'] for it in distributions()])") == "True"
     assert not installed()
+    assert call(f"{start}print(version('Reader'))") == "2"
+    assert not installed() or sys.version_info >= (3, 15), "from Python 3.15, `version` reads all the metadata"
     assert call(f"{start}print(entry_points(group='formats')['r'].load())") == "5"
 
 

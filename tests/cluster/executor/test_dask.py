@@ -533,6 +533,7 @@ def test_xarray_writes_and_reads_zarr(cluster, shared, tmp_path, is_shared, capl
 def test_xarray_writes_netcdf(tmp_path, is_delayed):
     xarray = pytest.importorskip("xarray")
     pytest.importorskip("h5netcdf")
+    pytest.importorskip("h5py")
     dataset = xarray.Dataset({"a": (("t", "x"), NUMBERS), "b": ("t", NUMBERS[0])})
     dask.compute((dataset.chunk(t=5) + 1).to_netcdf(tmp_path / "a.nc", engine="h5netcdf", compute=not is_delayed))
     xarray.testing.assert_equal(xarray.load_dataset(tmp_path / "a.nc", engine="h5netcdf"), dataset + 1)

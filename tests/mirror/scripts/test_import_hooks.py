@@ -7,7 +7,7 @@ from tests.mirror.refusals import refused
 HOOK = """
 import importlib.machinery as machinery, sys
 class Doubler(machinery.SourceFileLoader):
-    def source_to_code(self, data, path): return compile(data.replace(b"return 1", b"return 2"), path, "exec")
+    def source_to_code(self, data, path, *_): return compile(data.replace(b"return 1", b"return 2"), path, "exec")
 class Finder:
     def find_spec(self, name, path, target=None):
         if name == "lab.work" and (spec := machinery.PathFinder.find_spec(name, path)):
