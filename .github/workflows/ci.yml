@@ -23,19 +23,22 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # Types are checked only on the oldest supported version.
+          python-version-file: .python-version
           cache: pip
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: .ci/run
         env:
           CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
 
-  newer: # TaskSprint reads bytecode, which changes with each version.
+  others: # TaskSprint reads bytecode, which changes with each version.
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
-        python-version: ["3.12", "3.13", "3.14", "3.15"]
+        python-version: ["3.11", "3.12", "3.13", "3.15"]
     steps:
       - uses: actions/checkout@v5
         with:

@@ -12,6 +12,10 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        python-version: ["3.11", "3.14"] # CPython's own tests are run only on the oldest supported version.
     steps:
       - uses: actions/checkout@v5
         with:
@@ -19,8 +23,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # CPython's own tests are run only on the oldest supported version.
+          python-version: ${{ matrix.python-version }}
           cache: pip
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2 # It installs the S3 server.
       - name: Run the tests as root, which virtual hosts need
         run: sudo --preserve-env env "PATH=$PATH" .ci/nightly

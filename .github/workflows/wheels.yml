@@ -35,7 +35,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       # pyproject.toml has the configuration. Each runner builds for its own architecture, so that nothing is emulated.
       - run: pipx run 'cibuildwheel>=3.2,<4' --archs native --output-dir wheelhouse
       - uses: actions/upload-artifact@v4

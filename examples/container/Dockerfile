@@ -3,8 +3,8 @@
 #     docker build -f examples/container/Dockerfile -t registry.example.org/tasksprint:1 .
 #
 # Add the packages that your tasks need with --build-arg PACKAGES="numpy pandas". An Executor's script must run on the
-# same minor version of Python as the image, which you choose with --build-arg PYTHON=3.12.
-ARG PYTHON=3.11
+# same minor version of Python as the image, which you choose with --build-arg PYTHON=3.14.
+ARG PYTHON=3.15
 
 # The full image has a C compiler, which the final image does not need.
 FROM python:${PYTHON}-bookworm AS build

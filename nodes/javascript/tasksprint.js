@@ -1,4 +1,4 @@
-// A single-file SDK for nodes and schedulers in JavaScript. It needs only Node.js 18 or newer.
+// A single-file SDK for nodes and schedulers in JavaScript. It needs only Node.js 26 or newer.
 //
 //     const { node, scheduler, file } = require('./tasksprint.js')
 //

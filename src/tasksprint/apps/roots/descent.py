@@ -153,7 +153,8 @@ def _steps(at: Array, residuals: Array, jacobians: Array, damping: Array) -> Arr
     weights = s / (s**2 + (damping[:, None] * top) ** 2 * 1e-2 + 1e-300)
     steps = -np.einsum("nki,nk,nk->ni", vt, weights, np.einsum("nik,ni->nk", u, residuals))
     length = np.abs(steps).max(axis=1, keepdims=True)
-    return np.where(np.isfinite(steps), steps * np.minimum(1.0, STEP_MAX / np.maximum(length, 1e-300)), 0.0)
+    limited: Array = np.where(np.isfinite(steps), steps * np.minimum(1.0, STEP_MAX / np.maximum(length, 1e-300)), 0.0)
+    return limited
 
 
 def _update(

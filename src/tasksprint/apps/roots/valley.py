@@ -60,7 +60,8 @@ class Valley:
         points = self.at + np.diag(steps)
         sizes = norms(self.meter(points))
         gradient = (sizes - self.size) / (np.diag(points) - self.at)
-        return np.where(np.isfinite(gradient), gradient, 0.0)
+        finite: Array = np.where(np.isfinite(gradient), gradient, 0.0)
+        return finite
 
     def _search(self, direction: Array, slope: float, end: int) -> bool:
         """Search along `direction` by doubling and bisection for a weak Wolfe step. Return whether the point moved."""

@@ -75,7 +75,7 @@ def with_jobs(
 
     if data_dir is not None:
         ids = [task_history.job_in_folder(data_dir, name) for name in names]
-        asyncio.run(work(None, [task_history.from_folder(data_dir, job_id) for job_id in ids]))  # type: ignore[arg-type]
+        asyncio.run(work(None, [task_history.from_folder(data_dir, job_id) for job_id in ids]))
         return
 
     async def load_from_cluster(connection: Any) -> None:

@@ -65,7 +65,7 @@ def seal(name: str, value: Any, checks: int) -> Seal | None:
 
     # After its size, a dict has a version that each change increases (PEP 509). Python 3.14 has removed it.
     tag = ctypes.c_uint64.from_address(id(value) + object.__basicsize__ + ctypes.sizeof(ctypes.c_ssize_t))
-    return lambda held=value, version=tag.value: tag.value == version  # type: ignore[misc]
+    return lambda held=value, version=tag.value: tag.value == version
 
 
 def _is_long_and_plain(value: Any) -> bool:

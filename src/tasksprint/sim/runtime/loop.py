@@ -117,7 +117,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             # Suppress the warning about destroying a pending task.
             task._log_destroy_pending = False  # type: ignore[attr-defined]
             with contextlib.suppress(BaseException):
-                task.get_coro().close()
+                task.get_coro().close()  # type: ignore[union-attr]
         asyncio._set_running_loop(before)
 
     def run(self, callback: Callable[..., object], *arguments: Any) -> None:
