@@ -53,7 +53,8 @@ def download_bcoin(folder: Path) -> None:
 
 
 def download_validator(folder: Path) -> None:
-    pip("--target", str(folder), VALIDATOR_WHEEL)
+    """The package has no wheels for the latest Python. It uses only ctypes, so an older wheel works."""
+    pip("--python-version", "312", "--target", str(folder), VALIDATOR_WHEEL)
 
 
 def download_python_tests(folder: Path) -> None:
@@ -90,7 +91,7 @@ def run(command: list[str], folder: Path, timeout_s: float = TIMEOUT_S) -> None:
 @cache
 def download_once(name: str) -> Path | str:
     """Download a program unless it is cached. Return its directory, or an error message."""
-    tag = f"-{sysconfig.get_config_var('SOABI')}" if name in ("judge", "s3fs") else ""
+    tag = f"-{sysconfig.get_config_var('SOABI')}" if name == "s3fs" else ""
     try:
         return cached(f"{name}{tag}", PEERS[name])
     except (OSError, subprocess.SubprocessError) as error:
