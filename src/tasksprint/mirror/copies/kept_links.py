@@ -27,7 +27,8 @@ def reduce(value: Any, held: set[int]) -> Any:
     if (whole := dict_behind(value)) is not None and (not issubclass(kind, KeysView) or _is_small_data(whole)):
         # A dict that holds its own view is usually an instance's, and the copy of that instance gets another one.
         return NotImplemented if id(value) in map(id, whole.values()) else reduce_view(value)
-    if not issubclass(kind, by_value.NAMED) and _has_view_of_itself(own_dict(value)):
+    # Looking at the attributes of a compiled object could create its `__dict__`, and so change its pickle.
+    if layout.is_open(kind) and _has_view_of_itself(own_dict(value)):
         raise PicklingError("it has a view of its own attributes")
     if _is_prepared_by_first_call(kind):
         return getitem, ((by_value.Call(kind), by_value.Call(object.__new__, kind)), 1), value.__getstate__()
