@@ -127,7 +127,7 @@ def test_an_unpicklable_object_fails_instead_of_repeating_a_change(simulate, pad
         event("read")
         counter.add(1).result()
         event("changed")
-        with pytest.raises(ActorFailed, match=r"cannot be saved: .*generator.*saves='periodic'\)$"):
+        with pytest.raises(ActorFailed, match=r"(?s)cannot be saved: .*generator.*saves='periodic'\)$"):
             counter.get().result()
 
     events = simulate(script, {"read": kill_nodes("created"), "changed": kill_nodes("created")}, padding=padding)
