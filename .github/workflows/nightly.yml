@@ -23,7 +23,9 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python-version }}
+          python-version: | # .ci/lowest needs 3.11. The last version is the default.
+            3.11
+            ${{ matrix.python-version }}
           cache: pip
       - uses: actions/setup-node@v6
         with:
