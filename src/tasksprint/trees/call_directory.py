@@ -64,6 +64,7 @@ class CallDirectory:
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
         self._has_discarded = self._is_sparing = False
+        self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
         self._settle()
 
     def has(self, path: str) -> bool:
@@ -125,8 +126,9 @@ class CallDirectory:
         self._stale = paths.intersection(spared)
         self._tree = tree
         if paths := (paths - self._stale) | intact.keys():
-            self._open()
-            self._copy.make(tree, paths, intact)
+            with self._changing():
+                self._open()
+                self._copy.make(tree, paths, intact)
 
     def begin(self) -> None:
         """What imports and the initializer have written travels with the next call's change, but stays afterwards."""
@@ -229,7 +231,7 @@ class CallDirectory:
         """Take back what the call has done. A file that it has left open stays, so that later writes are not lost."""
         if not self.is_touched():
             return self.guard.reset()
-        with self._unguarded():
+        with self._unguarded(), self._changing():
             found, tree, own = self._hold(), self._tree, self._own
             changed = (it for it in found.found.values() if it.seen or not is_machines(it.path, self.scope, self._copy))
             intact = {each.path: 0 if each.path in own.setup else each.intact for each in changed}
@@ -299,6 +301,15 @@ class CallDirectory:
         self._is_complete: bool = self._copy.watcher.is_exact
         self._since_ns = self._site.now_ns()
         self._last, self._edits, self._own.setup = None, [], {}
+
+    @contextmanager
+    def _changing(self) -> Iterator[None]:
+        """Note if the block fails. That is no rare fault: a client deletes the layers of a task that is cancelled."""
+        try:
+            yield
+        except BaseException:
+            self.is_broken = True
+            raise
 
     @contextmanager
     def _unguarded(self) -> Iterator[None]:

@@ -112,7 +112,8 @@ class ScriptDirectory:
 
     def suits(self, request: Request | None) -> bool:
         """Return whether this process can run the task. Raises NeedsCopy."""
-        return self._stays(request) == self.is_in_place
+        is_broken = any(each is not None and each.is_broken for each in (self.copy, self._view))
+        return self._stays(request) == self.is_in_place and not is_broken
 
     def show(self, request: Request | None) -> bool:
         """Move to the task's version. Return whether files that the process may have loaded were damaged."""

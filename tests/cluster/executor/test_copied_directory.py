@@ -445,3 +445,23 @@ def test_the_paths_that_a_call_makes_absolute_are_the_scripts_in_its_result_and_
     with Executor(**remote) as ex:
         assert list(ex.map(absolute, names)) == [{first: Path(first)}, *others]
     assert (sorted(read("log").split()), read("first").lstrip(".")) == (paths, f"{first} {os.getcwd()}")
+
+
+def write_and_lose_the_layers():
+    """Make the worker's next update of its copy fail, as it does when a cancellation has deleted the task's inputs."""
+    from tasksprint.trees.call_directory import CallDirectory
+
+    def fail_once(self):
+        CallDirectory._open = original
+        raise FileNotFoundError("the layer is gone")
+
+    append("out/abandoned", "text")
+    original, CallDirectory._open = CallDirectory._open, fail_once
+
+
+def test_a_change_that_cannot_be_taken_back_does_not_arrive_with_the_next_call(remote):
+    with Executor(**remote) as executor:
+        one = executor.options(labels=["client-1"], retries=0)
+        assert "the layer is gone" in str(one.submit(write_and_lose_the_layers).exception())
+        one.submit(append, "out/next", "text").result()
+    assert os.listdir("out") == ["next"]
