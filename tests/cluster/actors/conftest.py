@@ -2,6 +2,7 @@
 
 import contextlib
 import tempfile
+import threading
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,8 @@ def ex(cluster, idle_executors, request):
     idle_executors.append(executor)
     residents = executor._actors._residents
     residents.thread.post(residents.fail_all, "its test has ended")
+    residents.thread.post((is_done := threading.Event()).set)
+    wait_until(is_done.is_set, "the session did not respond")  # Otherwise the next test's actors might fail too.
     wait_until(lambda: not residents.live and not cluster.status()["actors"], "the actors did not stop")
 
 

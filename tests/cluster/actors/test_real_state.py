@@ -153,13 +153,17 @@ def test_an_actor_does_not_continue_without_its_working_directory(local, tmp_pat
         def __init__(self):
             os.chdir(tmp_path)
 
-    actor = local.actor(Simulation)
+    actor = local.named_actor("simulation", Simulation)
     actor.append(1).result()
     tmp_path.rmdir()
     os.kill(actor.pid().result(), signal.SIGKILL)
-    assert f"cannot return to its working directory {tmp_path}" in str(actor.copy().exception())
+    errors = [actor.copy().exception() for _ in range(2)]
+    assert all(f"cannot return to its working directory {tmp_path}" in str(error) for error in errors)
+    assert isinstance(errors[-1], tasksprint.ActorFailed)
     tmp_path.mkdir()
+    local.restart(actor)
     assert actor.copy().result() == [1]
+    local.kill(actor)
 
 
 def test_what_cannot_be_compared_is_saved_only_if_the_actors_class_creates_it_again(local):
