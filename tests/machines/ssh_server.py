@@ -33,8 +33,9 @@ def start_sshd(host: Host, keys: Path, *, accepts_key: bool = True, shell: str =
         "ListenAddress": host.address, "HostKey": keys / "server", "PidFile": "none", "StrictModes": "no",
         "AuthorizedKeysFile": keys / "user.pub" if accepts_key else "none", "PasswordAuthentication": "no",
         "KbdInteractiveAuthentication": "no", "PermitRootLogin": "yes",
-        "SetEnv": f"TASKSPRINT_HOME={host.folder / 'tasksprint'}",
-        "ForceCommand": f'HOME={host.folder} exec {shutil.which(shell) or "sh"} -c "$SSH_ORIGINAL_COMMAND"',
+        # With the real home, root's login shell would run this machine's start-up files.
+        "SetEnv": f"HOME={host.folder} TASKSPRINT_HOME={host.folder / 'tasksprint'}",
+        "ForceCommand": f'exec {shutil.which(shell) or "sh"} -c "$SSH_ORIGINAL_COMMAND"',
     } | more  # fmt: skip
     path = host.folder / "sshd.conf"
     path.write_text("".join(f"{word} {value}\n" for word, value in settings.items()))
