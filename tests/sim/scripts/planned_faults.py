@@ -19,6 +19,10 @@ def restart(machine):
     return lambda cluster: cluster.host(machine).start()
 
 
+def later(seconds, fault):
+    return lambda cluster: cluster.world.after(seconds * 1_000_000, fault, cluster)
+
+
 def stall(machine, seconds):
     """Suspend a client, as an overloaded host would. Its nodes continue."""
     return lambda cluster: cluster.host(machine).pause(seconds * 1_000_000)

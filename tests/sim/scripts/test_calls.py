@@ -8,7 +8,7 @@ from itertools import islice
 
 import pytest
 from tests.sim.scripts.events import event, machine
-from tests.sim.scripts.planned_faults import LEADER, crash, kill_nodes, stall
+from tests.sim.scripts.planned_faults import LEADER, crash, kill_nodes, later, restart, stall
 
 import tasksprint
 from tasksprint.limits import CLIENT_STALLS
@@ -40,6 +40,19 @@ def test_a_call_runs_again_when_its_machine_dies(simulate):
         assert "restarts, because the client client" in record.getMessage() and "2 more of its" in record.getMessage()
 
     assert simulate(script, {"started": crash("started")}) == ["started", "started"]
+
+
+def test_the_first_call_does_not_wait_for_a_dead_machine_to_say_whether_it_shares_the_directory(simulate):
+    def script(ex):
+        event("one is left")
+        time.sleep(5)
+        event("none is left")
+        began_s = time.monotonic()  # This clock is virtual.
+        assert ex.submit(machine).result() == "client-2"
+        assert time.monotonic() - began_s < 5
+
+    faults = {"one is left": crash("client-2"), "none is left": [crash("client-1"), later(1, restart("client-2"))]}
+    assert simulate(script, faults, clients=2) == list(faults)
 
 
 @pytest.mark.slow

@@ -177,29 +177,43 @@ class ScriptDirectory:
 
     async def _ask(self, *, waits: bool) -> set[bool]:
         """Return the answers of some machines. With `waits`, ask the first one that has a slot, however late."""
-        job, answers = self._job, set[bool]()
-        ends: asyncio.Queue[End] = asyncio.Queue()
-        scope = b2a_base64(pickle.dumps(tuple(self.scope)), newline=False).decode()
-        pending: set[int] = set()
+        answers, clients = set[bool](), self._job.clients
+
+        async def ask(client: str) -> None:
+            if (shares := await self._probe(client)) is not None:
+                if not (answers or limit.expired()):
+                    limit.reschedule(asyncio.get_running_loop().time() + OTHER_ANSWERS_S)
+                answers.add(shares)
+
         with suppress(TimeoutError, ClusterError):
             async with asyncio.timeout(None if waits else FIRST_ANSWER_S) as limit:
-                for client in [""] if waits else await self._able_clients():
-                    pending.add(job.calls.next_task)
-                    job.start(task_builder.probe_task(job.calls.next_task, client, scope), ends.put_nowait)
-                while pending:
-                    pending.remove((end := await ends.get()).task)
-                    job.calls.release([end.task])
-                    if end.state == "done":
-                        if not answers:
-                            limit.reschedule(asyncio.get_running_loop().time() + OTHER_ANSWERS_S)
-                        answers.add(end.values["shares"] == b"true")
-                        self.room |= {} if end.values["shares"] == b"true" else {end.client: int(end.values["room"])}
-        for task in pending:
-            job.ignore(task)
-            job.calls.kill(task)
+                if waits:
+                    await ask("")
+                else:
+                    able = sorted(client for client, row in (await clients.get()).items() if _is_able(row))
+                    await clients.ask_each(able[:PROBED_MAX], ask, is_able=_is_able)
         return answers
 
-    async def _able_clients(self) -> list[str]:
-        rows = (row for row in (await self._job.clients.get()).values() if row["slots"] and not row["draining"])
-        able = sorted(row["client"] for row in rows if not any(each.startswith(ONLY) for each in row["labels"]))
-        return able[:PROBED_MAX]
+    async def _probe(self, client: str) -> bool | None:
+        """Return whether the client shares the directory, or None if its task has failed."""
+        job, task, ends = self._job, self._job.calls.next_task, asyncio.Queue[End]()
+        scope = b2a_base64(pickle.dumps(tuple(self.scope)), newline=False).decode()
+        job.start(task_builder.probe_task(task, client, scope), ends.put_nowait)
+        try:
+            end = await ends.get()
+        except asyncio.CancelledError:
+            job.ignore(task)
+            job.calls.kill(task)
+            raise
+        job.calls.release([task])
+        if end.state != "done":
+            return None
+        if not (shares := end.values["shares"] == b"true"):
+            self.room[end.client] = int(end.values["room"])
+        return shares
+
+
+def _is_able(client: dict[str, Any]) -> bool:
+    """Return whether the client with this status takes any call."""
+    is_reserved = any(label.startswith(ONLY) for label in client["labels"])
+    return bool(client["slots"]) and not (client["draining"] or is_reserved)
