@@ -22,7 +22,7 @@ _registries: dict[str, dict[Any, Any]] = {}  # For each text, where `warnings` r
 
 
 class MirrorWarning(RuntimeWarning):
-    """Checking the script's state is slow, or this version of Python is untested. `state="spawn"` causes neither."""
+    """Checking the script's state for changes is slow. `state="spawn"` checks nothing."""
 
 
 def warn_user(text: str, category: type[Warning] = RuntimeWarning) -> None:

@@ -1,11 +1,8 @@
 """The entry point in the script: the mirror's implementation of `executor.caller_code.sender.StateSender`."""
 
-import sys
 import threading
 from collections.abc import Callable, Iterable
-from functools import cache
 
-from tasksprint.basics.user_warnings import MirrorWarning, warn_user
 from tasksprint.executor.caller_code.archives import Store
 from tasksprint.executor.caller_code.sender import Checked, ContextPart, GlobalsTable, StateSender
 from tasksprint.executor.caller_code.user_modules import UserModules
@@ -14,24 +11,12 @@ from tasksprint.mirror.copies.global_versions import DELETED
 from tasksprint.mirror.copies.script import CHANGES
 from tasksprint.mirror.copies.script_globals import ScriptGlobals, redefined_classes
 from tasksprint.mirror.imports.script_imports import ScriptImports, standalone_source
-from tasksprint.pickling.bytecode import NEWEST_PYTHON
 
 _LOOKED = "$looked"  # `Checked` has this entry once the leaves of modules have been checked for changes.
 
 
 def create(owner: Owner, modules: UserModules, lock: threading.RLock) -> StateSender:
-    _check_python(sys.version_info[:2])
     return MirrorSender(owner, modules, lock)
-
-
-@cache  # It warns once in each process.
-def _check_python(version: tuple[int, int]) -> None:
-    if version > NEWEST_PYTHON:
-        warn_user(
-            f"this release of TaskSprint has not been tested on Python {version[0]}.{version[1]}, and may misread your "
-            'code, so that calls lack a part of the script\'s state: upgrade TaskSprint, or pass state="spawn"',
-            MirrorWarning,
-        )
 
 
 class MirrorSender:

@@ -23,6 +23,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.executor.seeds import ScriptSeeds
+from tasksprint.pickling import bytecode
 from tasksprint.pickling.by_value import Call
 from tasksprint.pickling.call_inputs import result as uploaded
 from tasksprint.programs.site_variables import ScriptVariables
@@ -70,6 +71,11 @@ class Preparation:
         if state not in ("mirror", "spawn"):
             raise ValueError(f'state must be "mirror" or "spawn", not {state!r}')
         self.script = None if state == "mirror" and has_mirror() else spawn.read_script()  # None selects the mirror.
+        if self.script is None and sys.version_info[:2] > bytecode.NEWEST_PYTHON:
+            raise RuntimeError(
+                f"this release of TaskSprint may misread the code of Python 3.{sys.version_info.minor}, so that calls "
+                'would lack a part of the script\'s state: upgrade TaskSprint, or pass state="spawn"'
+            )
         self.calls_per_process = 0
         if max_tasks_per_child is not None:
             self.calls_per_process = whole_number("max_tasks_per_child", max_tasks_per_child)
