@@ -95,6 +95,7 @@ class Executor(ProcessPoolExecutor):
         FileNotFoundError: A path in `files` or `requirements` does not exist.
         RecordFailed: The directory of `resume` has other files, is damaged, or is in use by another script.
         RuntimeError: `state` is `"spawn"`, but this is a notebook or a script without a `__main__` guard.
+            Or it is `"mirror"`, and Python is newer than this release knows.
         TypeError: An argument has the wrong type.
         ValueError: An argument is out of range, or the address or a file in `requirements` is malformed.
     """

@@ -1,4 +1,4 @@
-"""The version checks and the retry count that the joblib backend and the Dask scheduler share."""
+"""The version checks that the joblib backend and the Dask scheduler share."""
 
 import importlib
 import re
@@ -8,8 +8,6 @@ from tasksprint.basics.install_command import EXTRAS, install_command
 
 # The oldest supported version of each library.
 OLDEST = {name: EXTRAS[name][0].partition(">=")[2] for name in ("dask", "joblib")}
-# The number of retries for a task whose worker process dies. dask.distributed allows the same number.
-CRASH_RETRIES = 3
 
 
 @cache

@@ -102,17 +102,16 @@ class Submission:
         function: Callable[..., Any],
         arrays: Arrays | None = None,
         *,
-        crash_retries: int = 0,
         takes_chunks: bool = False,
         ticket_for: Callable[[tuple[Any, ...]], Ticket | None] | None = None,
         name_for: Callable[[tuple[Any, ...]], str] | None = None,
     ) -> SubmitOne:
         """Pickle `function` once, and return a callable that submits one call of it.
 
-        `arrays` collects the large arrays among the arguments, so that each array is sent only once. A call
-        without a time limit is retried `crash_retries` times if its worker process dies. With `takes_chunks`, the
-        first argument of a call holds several of the user's items. With `resume=`, `ticket_for` may say what identifies
-        a call. If `function` is only a wrapper, `name_for` gives the name under which a call is shown.
+        `arrays` collects the large arrays among the arguments, so that each array is sent only once. With
+        `takes_chunks`, the first argument of a call holds several of the user's items. With `resume=`, `ticket_for` may
+        say what identifies a call. If `function` is only a wrapper, `name_for` gives the name under which a call is
+        shown.
         """
         try:
             once = self.requests.function(function, self.options)
@@ -125,7 +124,7 @@ class Submission:
         def submit(each: tuple[Any, ...]) -> Call[Any]:
             if name_for is not None:
                 once.name = name_for(each)
-            return self._submit(once, each, {}, identify(each), arrays, crash_retries, weigh(each), True)
+            return self._submit(once, each, {}, identify(each), arrays, weigh(each), True)
 
         return submit
 
@@ -144,7 +143,6 @@ class Submission:
         kwargs: dict[str, Any],
         ticket: Ticket | None,
         arrays: Arrays | None = None,
-        crash_retries: int = 0,
         weight: int = 1,
         is_mapped: bool = False,
     ) -> Call[Any]:
@@ -157,7 +155,7 @@ class Submission:
         except PicklingError as error:
             return self.session.open_calls.failed(function.name, error)
         request.is_kept = request.stays = keeps_results(self.options) and ticket is None
-        request.crash_retries, request.weight, request.is_mapped = crash_retries, weight, is_mapped
+        request.weight, request.is_mapped = weight, is_mapped
         return self.session.submit(function.name, request, 0, ticket)
 
     def cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:

@@ -7,12 +7,13 @@ that import and the initializer makes the call raise.
 
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 from tasksprint.basics import refusals
 from tasksprint.mirror import differences
+from tasksprint.mirror.copies.resets import Resets
 from tasksprint.mirror.copies.script import CHANGES, DIFFERENCES, Script
 from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.imports.imported_modules import ImportedModules, Imports
@@ -33,6 +34,7 @@ class MirrorReceiver:
         self._host, self._imported = host, ImportedModules(host.code, host.loggers, is_local=host.is_local)
         self.main = Script(call_inputs.raw, self._imported.value, ScriptClasses(self._imported.defining_class))
         unsendable.find_original = self.main.imported.original
+        self._resets = Resets(self.main) if host.resets_globals else None
         self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self.has_changes = False
         self._is_new = True  # Whether none of the user's code has run yet.
@@ -47,6 +49,9 @@ class MirrorReceiver:
 
     def start(self) -> None:
         pass
+
+    def reset(self) -> bool:
+        return self._resets is not None and self._resets.reset()
 
     def load_table(self, needed: Mapping[str, Any], offered: Mapping[str, Any] | None) -> None:
         self.main.offer(offered or {})
@@ -121,8 +126,9 @@ class MirrorReceiver:
         return self._imported.initializing()
 
     def initialize(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+        for_resets = self._resets.initializing() if self._resets else nullcontext()
         try:
-            with seeding.users_seeds, self.main.initializer_stores.recording(initializer):
+            with for_resets, seeding.users_seeds, self.main.initializer_stores.recording(initializer):
                 initializer(*arguments)
         except Exception:
             if differences.remaining():

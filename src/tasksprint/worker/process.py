@@ -109,6 +109,8 @@ class Worker:
 
         This may restart the process.
         """
+        if table and self._state.reset():
+            self._table = ""
         if blob == self._context and table == self._table and not self.other_python.applies:
             self._prepare(blob, table)
             return
@@ -309,7 +311,8 @@ class Worker:
             setup = setup._replace(environment=others)
         is_first = self._caller is None
         if is_first:
-            host = Host(self._code, self._loggers, setup.caller, self.local is not None, self.start_over, self._reseed)
+            is_local, resets = self.local is not None, setup.resets_globals
+            host = Host(self._code, self._loggers, setup.caller, is_local, self.start_over, self._reseed, resets)
             self._state, wanted = receiver_for(new.imports, host), setup.environment
             needs_restart = wanted != self._environment and any(os.getenv(name) != wanted[name] for name in wanted)
         else:

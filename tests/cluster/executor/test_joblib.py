@@ -104,16 +104,17 @@ def test_an_exception_is_not_retried_unless_asked(tmp_path):
 
 
 @pytest.mark.warns
-def test_a_killed_worker_is_retried_a_few_times(tmp_path):
+def test_a_killed_worker_raises_as_in_loky_unless_there_are_retries(tmp_path):
     from joblib.externals.loky.process_executor import TerminatedWorkerError
 
     def die():
         os.kill(os.getpid(), signal.SIGKILL)
 
-    with parallel_config("tasksprint"):
-        assert Parallel(n_jobs=2)(flaky(tmp_path, 1, die)(2)) == [1, 1]
-        with pytest.raises(TerminatedWorkerError, match="SIGKILL"):
-            Parallel(n_jobs=2)([delayed(die)()])
+    with parallel_config("tasksprint"), pytest.raises(TerminatedWorkerError, match="SIGKILL"):
+        Parallel(n_jobs=2)(flaky(tmp_path, 1, die)(1))
+    assert (tmp_path / "0").read_text() == "x"
+    with parallel_config("tasksprint", retries=1):
+        assert Parallel(n_jobs=2)(flaky(tmp_path, 2, die)(1)) == [2]
 
 
 @pytest.mark.slow
@@ -193,6 +194,84 @@ assert Counted.add.__globals__ is globals() and not SEEN
 @pytest.mark.slow
 def test_each_batch_has_its_own_copy_of_the_scripts_globals_as_with_loky(tmp_path):
     script(tmp_path, GLOBALS)
+
+
+EARLIER_TASKS = """
+import enum, functools, os, sys, joblib, numpy, tasksprint.joblib
+tasksprint.joblib.register()
+OPTIONS, COUNT, SMALL, MISSING = {"scale": 1}, 0, numpy.zeros(3), object()
+BOTH = [OPTIONS]
+Mode = enum.Enum("Mode", "FAST")
+
+class Tally:
+    total, rows = 0, []
+
+def counter(count=0):
+    def add():
+        nonlocal count
+        count += 1
+        return count
+    return add
+
+add = counter()
+
+def start():
+    assert OPTIONS["scale"] and not Tally.rows
+
+def work(number, mode, seen=[], marker=MISSING):
+    global COUNT, NEW
+    OPTIONS["scale"] *= 10
+    COUNT, Tally.total, SMALL[0], NEW = COUNT + 1, Tally.total + 1, SMALL[0] + 1, globals().get("NEW", 0) + 1
+    Tally.rows.append(1), seen.append(1)
+    same = mode is Mode.FAST, marker is MISSING
+    return BOTH[0]["scale"], COUNT, Tally.total, len(Tally.rows), len(seen), int(SMALL[0]), add(), NEW, *same
+
+def results(backend, **options):
+    with joblib.parallel_config(backend, **options):
+        return set(joblib.Parallel(2, batch_size=1)(joblib.delayed(work)(it, Mode.FAST) for it in range(6)))
+
+expected = results("loky", initializer=start)
+assert len(expected) == 1, expected
+for options in ({"initializer": start}, {"cache": "v1"}):
+    assert (found := results("tasksprint", **options)) == expected, found
+"""
+
+
+@pytest.mark.slow
+def test_an_initializer_or_a_cache_does_not_show_a_task_the_globals_of_earlier_ones(tmp_path):
+    script(tmp_path, EARLIER_TASKS)
+
+
+INITIALIZED = """
+import sqlite3, joblib, tasksprint.joblib
+tasksprint.joblib.register()
+STATE, ROWS, DEFAULTS, SEEN, RATE = {}, [0] * 20_000, {}, [], 3
+
+class Model:
+    def __init__(self): self.options = DEFAULTS
+    def rate(self): return Rate(RATE)
+
+class Rate(int): pass
+class Config: level = 0
+
+def start():
+    global link, model
+    link, model, STATE["link"], Config.level = sqlite3.connect(":memory:"), Model(), sqlite3.connect(":memory:"), 2
+    ROWS.append(5)
+
+def work():
+    SEEN.append(1)
+    asked = [each.execute("select 1").fetchone()[0] for each in (link, STATE["link"])]
+    return *asked, ROWS[-1], Config.level, model.options is DEFAULTS, model.rate(), len(SEEN)
+
+with joblib.parallel_config("tasksprint", initializer=start):
+    found = joblib.Parallel(2, batch_size=1)(joblib.delayed(work)() for _ in range(8))
+assert set(found) == {(1, 1, 5, 2, True, 3, 1)} and all(type(each[5]) is Rate for each in found), found
+"""
+
+
+def test_every_batch_finds_what_the_initializer_has_stored(tmp_path):
+    script(tmp_path, INITIALIZED)
 
 
 def test_loops_that_share_a_backend_are_independent():

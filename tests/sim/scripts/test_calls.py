@@ -42,6 +42,22 @@ def test_a_call_runs_again_when_its_machine_dies(simulate):
     assert simulate(script, {"started": crash("started")}) == ["started", "started"]
 
 
+@pytest.mark.slow
+def test_a_joblib_loop_needs_no_retries_when_its_machine_dies(simulate):
+    pytest.importorskip("joblib")
+
+    def script(ex):
+        import joblib
+
+        import tasksprint.joblib
+
+        tasksprint.joblib.register()
+        with joblib.parallel_config("tasksprint", address="simulated:1"):
+            assert joblib.Parallel(2)([joblib.delayed(lambda: time.sleep(1) or event("started") or 1)()]) == [1]
+
+    assert simulate(script, {"started": crash("started")}) == ["started", "started"]
+
+
 def test_the_first_call_does_not_wait_for_a_dead_machine_to_say_whether_it_shares_the_directory(simulate):
     def script(ex):
         event("one is left")

@@ -126,6 +126,7 @@ class Contexts:
         # finished call.
         self._all: list[SentContext] = []
         self._is_outdated = True
+        self.resets_globals = False  # See `Setup`.
         self.directory: Callable[[], tuple[tuple[Any, ...], bool]] = lambda: ((), False)  # The fields of `Context`.
 
     def serve_library(self) -> None:
@@ -177,6 +178,7 @@ class Contexts:
             process_settings=[*calls, *self._packages()],
             folder=os.getcwd() if is_local else "",
             reads_output=True,
+            resets_globals=self.resets_globals,
             **(_loggers() if self.state.sends_loggers else {}),
         )
 

@@ -12,7 +12,6 @@ from dask.sizeof import sizeof
 from tasksprint.executor.dask.annotations import Requirements
 from tasksprint.executor.dask.graph import Graph
 from tasksprint.executor.futures import Call, CallRequest
-from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.options import Options, keeps_results
 from tasksprint.executor.pieces import ResultPiece
 from tasksprint.executor.requests import Function
@@ -25,6 +24,7 @@ from tasksprint.worker.integrations.dask_task import Deferred, Runner
 # call.
 UPLOAD_BYTES = 16 << 10
 FIRST_NUMBER = 1 << 39
+CRASH_RETRIES = 3  # For a task whose worker process dies. dask.distributed allows the same number.
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,6 @@ from tasksprint.basics import process_role
 from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
-from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays, Pickler, WithOwnGlobals
@@ -53,7 +52,7 @@ _loop_numbers = itertools.count()
 
 
 class WorkerFailed(CallFailed, TerminatedWorkerError):  # type: ignore[misc]
-    """A task killed its worker process on every attempt.
+    """A task killed its worker process, and has no `retries` left.
 
     This is a subclass of the `TerminatedWorkerError` that joblib's default backend (loky) raises, so existing code
     catches it.
@@ -70,7 +69,7 @@ class _Loop:
     callbacks: ThreadPoolExecutor = field(default_factory=lambda: ThreadPoolExecutor(1, "tasksprint-joblib"))
     unfinished: set[Future[Any]] = field(default_factory=set)
     submit: Submit | None = None  # None while the `Parallel` object is not running.
-    copies_globals: bool = False  # Whether each batch gets its own copy of the script's globals, as in loky.
+    copies_globals: bool = False  # Whether each batch brings its own copy of the script's globals, as in loky.
     seed: int | None = None
     submitted: int = 0  # The number of tasks submitted so far.
     expected: Expected | None = None  # The others.
@@ -142,7 +141,10 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         keywords = {name: self._keywords[name] for name in self._keywords.keys() - POOL_KEYWORDS - CALL_OPTIONS}
         if self.inner_max_num_threads is not None:
             keywords["environment"] = self._prepare_worker_env(n_jobs=1) | dict(keywords.get("environment") or {})
-        return executor_for(workers, **keywords)
+        executor = executor_for(workers, **keywords)
+        if not process_role.is_worker:
+            submission_of(executor).requests.contexts.resets_globals = True
+        return executor
 
     def compute_batch_size(self) -> int:
         if any(self._keywords.get(name) for name in PER_TASK_OPTIONS):
@@ -188,12 +190,13 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         arrays.writable = WritableArrays() if mode in ("r+", "w+") else None
         submission = submission_of(loop.executor)
         ticket_for = submission.resumer and partial(_ticket, submission.resumer)
-        how: Any = {"crash_retries": CRASH_RETRIES, "takes_chunks": True, "ticket_for": ticket_for}
+        how: Any = {"takes_chunks": True, "ticket_for": ticket_for}
         loop.submit, loop.submitted = submission.mapped(joblib_batch.run, arrays, name_for=_name, **how), 0
         loop.expected = submission.expect(first)
-        # An initializer and `state="spawn"` ask for globals that belong to the worker. A cache key names the functions.
-        keeps_globals = process_role.is_worker or keywords.get("initializer") or keywords.get("cache")
-        loop.copies_globals = not keeps_globals and submission.requests.state.method_pickler is not Pickler
+        # Tasks must find what an initializer has stored, and a cache key names the functions. Such tasks use the
+        # worker's globals, which the mirror resets for each batch.
+        is_by_name = process_role.is_worker or keywords.get("initializer") or keywords.get("cache")
+        loop.copies_globals = not is_by_name and submission.requests.state.method_pickler is not Pickler
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])
         # The seed of a cached or recorded call follows from its arguments, and not from its position in the loop.

@@ -120,6 +120,24 @@ class Script:
         if self.imported.has_run:
             self._complete_from_import()
 
+    def outdate_except(self, names: Iterable[str]) -> bool:
+        """Make the next table load the other globals again, and delete those that only calls have created.
+
+        One with placeholders, or from an import of the script, stays too. Return whether the last table has any other.
+        """
+        namespace, kept = vars(self.module), set[str]()
+        waiting = [*names, *(name for name, it in self._table.items() if it.is_partial or name.startswith("$"))]
+        waiting += (name for name, value in namespace.items() if self.imported.has_created(name, value))
+        for name in (each for each in waiting if each not in kept):
+            kept.add(name)
+            waiting += (lender for lender, borrowers in self._borrowers.items() if name in borrowers)
+        for name in namespace.keys() - self._loaded.keys() - self._outdated.keys() - kept - layout.SET_BY_PYTHON:
+            del namespace[name]
+        for name in self._loaded.keys() - kept:
+            self._loaded[name] = b"", self._loaded[name][1]
+            self.classes.forget_attributes(name)
+        return not kept.issuperset(self._table)
+
     def _load_whole(self, name: str) -> None:
         """Load a global. If that fails, forget the globals that were loaded with it."""
         before = self._loaded.copy()

@@ -39,6 +39,12 @@ class ScriptClasses:
                 self._each[name] = (version, by_value.build_class(make, arguments), {})
         return self._each[name][1]
 
+    def forget_attributes(self, name: str) -> None:
+        """Make the next `update` of a class set all of its attributes."""
+        if name in self._each:
+            digests = self._each[name][2]
+            digests.update(dict.fromkeys(digests, b""))
+
     def update(self, name: str, attributes: dict[str, tuple[bytes, Any]], kept: Set[str]) -> None:
         """Set the attributes with new digests, and remove those that are gone, unless they are `kept`."""
         _, kind, digests = self._each[name]

@@ -36,6 +36,7 @@ class Setup(NamedTuple):
     logging_disabled: int = 0
     custom_loggers: Sequence[str] = ()  # The loggers that have a class of their own.
     reads_output: bool = False  # Whether the script reads `wire.call_output`. Legacy: false in calls before 0.7.
+    resets_globals: bool = False  # Whether each call starts with the script's globals, as a batch of joblib does.
 
 
 class Context(NamedTuple):

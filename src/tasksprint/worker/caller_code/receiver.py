@@ -28,6 +28,7 @@ class Host(NamedTuple):
     is_local: bool
     restart: Callable[[], None]  # It runs the task again in a new process.
     reseed: Callable[[], None]
+    resets_globals: bool  # See `Setup`.
 
 
 class StateReceiver(Protocol):
@@ -50,6 +51,9 @@ class StateReceiver(Protocol):
 
     def start(self) -> None:
         """Finish setting up the process. This happens once, after the first `apply` and before the initializer."""
+
+    def reset(self) -> bool:
+        """With `resets_globals`, undo the earlier calls' changes. Return whether that needs a table to be loaded."""
 
     def load_table(self, needed: Mapping[str, Any], offered: Mapping[str, Any] | None) -> None:
         """Load a call's table of globals. `offered` also has those that may be needed later, unless it has no table."""

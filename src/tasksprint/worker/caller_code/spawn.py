@@ -76,6 +76,9 @@ class SpawnReceiver:
     def start(self) -> None:
         self.main.run(self._code)
 
+    def reset(self) -> bool:
+        return False
+
     def load_table(self, needed: Mapping[str, Any], offered: Mapping[str, Any] | None) -> None:
         pass
 
