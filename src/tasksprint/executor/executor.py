@@ -360,7 +360,7 @@ class Executor(ProcessPoolExecutor):
 
         def for_job(value: object, what: str) -> tuple[str, Pickled]:
             source, pickled = state.for_job(value, what)
-            return ("" if is_local else preparation.requirements.job_source()) + source, pickled
+            return ("" if is_local else preparation.job_source()) + source, pickled
 
         job = MapReduceJob([os.fspath(name) for name in names], functions, target, for_job, **options)
         job.environment = {} if is_local else preparation.environment  # A local cluster was started with them.

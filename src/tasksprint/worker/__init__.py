@@ -4,6 +4,7 @@
 - `running` has `report`, `checkpoint` and `restored` for the running call, and `report_values` encodes a report.
 - `nested_calls` runs the calls that a call submits to an Executor.
 - `directory` gives a call its copy of the script's directory.
+- `variables` and `time_zone` give a worker those of its script, and `command_lines` finds what a program asks for.
 - `local_caller` holds what the nodes of a local cluster share with the caller, and `lifecycle` ends a worker cleanly.
 - `caller_code`, `map`, `actors` and `integrations` are the counterparts of the packages in `executor`.
 

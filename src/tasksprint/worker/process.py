@@ -19,7 +19,7 @@ from tasksprint.pickling import blobs, call_inputs, exceptions, notices, shared_
 from tasksprint.sdk import inheritance
 from tasksprint.sdk.machine_faults import reason_to_wait
 from tasksprint.trees.scope import Scope
-from tasksprint.worker import leaks, lifecycle, settings, variables
+from tasksprint.worker import leaks, lifecycle, settings, time_zone, variables
 from tasksprint.worker.caller_code import context
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -406,6 +406,9 @@ class Worker:
         for_children = self.install(packages)
         settings.apply(setup.process_settings)
         for_children()  # The settings may have replaced PATH.
+        if setup.time_zone is not None:
+            with self._work.using_disk("store the script's time zone"):
+                time_zone.apply(setup.time_zone, self._code.folder)
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True

@@ -66,10 +66,53 @@ def test_only_the_variables_that_the_script_has_set_travel(cluster, tmp_path, na
     shell = dict.fromkeys(["UNIT", "CHANGED", "DELETED", "GIVEN", "SSH_AUTH_SOCK"], SECRET)
     login = {"TASKSPRINT_CLUSTER": cluster.name, "TASKSPRINT_SECRET_FILE": str(cluster.secret_file)}
     found = json.loads(script(tmp_path, SCRIPT, cluster.address, name, "UNIT", *expected, **shell, **login).stdout)
-    for refused in ("UNIT", "caught", "getenv", "imports"):
+    for refused in ("UNIT", "caught", "getenv", "of_program", "imports"):
         assert "Executor(environment={'UNIT': os.environ['UNIT']})" in found.pop(refused)
     assert name or found.pop("actor") == ["the script has the e", "set before the impor"]
-    assert found == expected | {"of_program": "\n", "afterwards": "given"}
+    assert found == expected | {"afterwards": "given"}
+
+
+COMMANDS = """
+import asyncio, os, subprocess, sys, time
+from os import system
+from tasksprint import Executor
+
+def run(command, **options):
+    return subprocess.check_output(command, shell=isinstance(command, str), text=True, **options).strip()
+
+async def awaited():
+    return await (await asyncio.create_subprocess_shell("test $UNIT")).wait()
+
+def hour(_):
+    yield "hour", time.localtime(0).tm_hour
+
+with Executor(sys.argv[1]) as ex:
+    for call in (
+        lambda: run("echo ${UNIT:-1}"), lambda: run(["sh", "-c", "echo $UNIT"], env={**os.environ, "A": "1"}),
+        lambda: system("test $UNIT"), lambda: asyncio.run(awaited()),
+    ):
+        assert "variable UNIT from its shell" in str(ex.submit(call).exception())
+    try:
+        print(*ex.map(os.system, ["test $UNIT"] * 4, chunksize=2))
+    except RuntimeError as error:
+        assert "variable UNIT from its shell" in str(error)
+    for call in (
+        lambda: run("echo $UNIT", env={**os.environ, "UNIT": "m"}), lambda: run("echo m$UNIT", env={}),
+        lambda: run("echo m$UNKNOWN"), lambda: run("echo a m | awk -v UNIT=2 '{print $UNIT}'"),
+        lambda: dict(os.environ).get("UNIT", "m"),
+    ):
+        assert ex.submit(call).result() == "m"
+    print(ex.submit(lambda: (time.localtime(0).tm_hour, run("date +%Z"), os.environ["TZ"])).result())
+    print(ex.mapreduce("line.txt", map=hour, reduce=lambda key, values: [(key, max(values))]))
+"""
+
+
+@pytest.mark.slow
+def test_a_command_line_asks_for_a_variable_and_the_time_zone_travels(cluster, tmp_path):
+    (tmp_path / "line.txt").write_text("a\n")
+    login = {"TASKSPRINT_CLUSTER": cluster.name, "TASKSPRINT_SECRET_FILE": str(cluster.secret_file)}
+    done = script(tmp_path, COMMANDS, cluster.address, UNIT=SECRET, TZ="JST-9", **login)
+    assert done.stdout == "(9, 'JST', 'JST-9')\n[('hour', 9)]\n"
 
 
 @pytest.mark.slow

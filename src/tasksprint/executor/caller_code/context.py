@@ -34,6 +34,7 @@ from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
 from tasksprint.worker.settings import ProcessSetting
+from tasksprint.worker.time_zone import Zone, describe
 
 # If the pickled context (the modules and settings for the workers) is at most this large, it is embedded in
 # every call instead of being uploaded once.
@@ -45,6 +46,10 @@ LOGGED_PART_BYTES = 512 * limits.KIB  # The largest chunk of data that is sent t
 # An archive of at most this size is sent through the replicated log. The calls of a named Executor can then recover the
 # archive even when the script is no longer connected.
 LOGGED_BYTES = 4 * limits.MIB
+ZONE_SOURCE = """
+from tasksprint.worker.time_zone import apply_in_job as _apply_time_zone
+_apply_time_zone({zone!r})
+"""
 
 
 class ContextOwner(pickles.Owner, Protocol):
@@ -89,6 +94,14 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = requirements
         self.seeds: ScriptSeeds | None = None  # None if the Executor has a `seed`.
+
+    def time_zone(self) -> Zone:
+        """Return the zone that a local worker would have."""
+        return describe(self.environment.get("TZ", os.environ.get("TZ")))
+
+    def job_source(self) -> str:
+        """Return the source that gives the programs of a MapReduce job their packages and their time zone."""
+        return self.requirements.job_source() + ZONE_SOURCE.format(zone=self.time_zone())
 
     @property
     def identity(self) -> str:
@@ -178,6 +191,7 @@ class Contexts:
             process_settings=[*calls, *self._packages()],
             folder=os.getcwd() if is_local else "",
             reads_output=True,
+            time_zone=None if is_local else preparation.time_zone(),
             resets_globals=self.resets_globals,
             **(_loggers() if self.state.sends_loggers else {}),
         )

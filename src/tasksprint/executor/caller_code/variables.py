@@ -3,7 +3,8 @@
 1. A variable that the script has set, changed or deleted since its process started travels.
 2. The value of any other is never sent. The worker learns only a checksum of its name, so that it can refuse a call
    that asks for it.
-3. Variables that describe a machine, a login, GPUs or thread limits are left out of both.
+3. Variables that describe a machine, a login, GPUs or thread limits are left out of both. So are those of the time
+   zone, which always travels (`worker.time_zone`).
 """
 
 import os
@@ -55,7 +56,7 @@ def is_bound(name: str) -> bool:
 
 @cache
 def _bound() -> re.Pattern[str]:
-    return re.compile("|".join(map(translate, (*OF_MACHINE, *OF_LOGIN, *OF_GPUS_AND_THREADS))))
+    return re.compile("|".join(map(translate, (*OF_MACHINE, *OF_LOGIN, *OF_GPUS_AND_THREADS, "TZ", "TZDIR"))))
 
 
 @cache

@@ -75,7 +75,7 @@ class ExecutorCluster(ScriptCluster, CheckedCluster):
         for _ in range(world.between(2, 3)):
             self.add_client(start=False)
         command = generator.write_script(self.folder / "script", world.seed, self._kinds)
-        script = ScriptHost(self, self.folder / "script", command, {})
+        script = ScriptHost(self, self.folder / "script", command, {"TZ": "UTC0"})  # The same on each machine.
         self._start_under_faults(script)
         if world.chance(200):
             world.injector.repeat("script pause", lambda: script.pause(world.between(10, 3_000) * MS_US), 2 * SECOND_US)

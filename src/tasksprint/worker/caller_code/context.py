@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.user_code import Archive, Module
 from tasksprint.worker.settings import ProcessSetting
+from tasksprint.worker.time_zone import Zone
 
 Blob = str | int  # Either a pickle encoded as text, or the number of the task input that holds the pickle.
 Filter = tuple[str, Any, str, Any, int]  # An entry of `warnings.filters`, with the full name of its category.
@@ -37,6 +38,7 @@ class Setup(NamedTuple):
     custom_loggers: Sequence[str] = ()  # The loggers that have a class of their own.
     reads_output: bool = False  # Whether the script reads `wire.call_output`. Legacy: false in calls before 0.7.
     resets_globals: bool = False  # Whether each call starts with the script's globals, as a batch of joblib does.
+    time_zone: Zone | None = None  # None on a local cluster, whose workers inherit it.
 
 
 class Context(NamedTuple):
