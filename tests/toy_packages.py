@@ -1,6 +1,8 @@
 """Toy packages, as installed files and as wheels in a local index."""
 
+import base64
 import functools
+import hashlib
 import http.server
 import os
 import threading
@@ -28,6 +30,19 @@ def install(folder, *package, code=None):
         (path := Path(folder, name)).parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     return path.parent
+
+
+def as_by_pip(info, platform="any"):
+    """Give an installed package the checksums that an installer lists, and a platform if it is to be compiled."""
+    (info / "WHEEL").write_text((info / "WHEEL").read_text().replace("-any", f"-{platform}"))
+    (info / "INSTALLER").write_text("pip\n")
+    rows = []
+    for path in (line.partition(",")[0] for line in (info / "RECORD").read_text().splitlines()):
+        data = (info.parent / path).read_bytes()
+        digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).decode().rstrip("=")
+        rows.append(f"{path},sha256={digest},{len(data)}\n")
+    (info / "RECORD").write_text("".join(rows))
+    return info
 
 
 def publish(index, *package, code=None):

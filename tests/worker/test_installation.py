@@ -3,6 +3,7 @@
 import hashlib
 import os
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from tests.toy_packages import install, only_index, publish, served
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.packages import children, distributions, installer, provision
-from tasksprint.worker.packages.plan import NotInstalled
+from tasksprint.worker.packages.plan import PYPI_FILES, NotInstalled
 
 pytestmark = pytest.mark.integration
 
@@ -122,6 +123,52 @@ def test_the_index_of_a_lock_file_is_used_if_the_machines_lacks_a_package(lab, t
         f'wheels = [{{hashes.sha256 = "{hashlib.sha256(wheel.read_bytes()).hexdigest()}"}}]'
     )
     assert lab.provide("pylock.toml") == {"private": "1"}
+
+
+@pytest.mark.parametrize("case", ["absent", "unrelated", "unreachable", "no hashes"])
+def test_a_wheel_that_the_machines_index_lacks_comes_from_the_url_of_pip_lock(lab, tmp_path, monkeypatch, case):
+    def entry(wheel, url):
+        name, version = wheel.name.split("-")[:2]
+        digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
+        return f'{{name = "{name}", version = "{version}", wheels = [{{url = "{url}", hashes.sha256 = "{digest}"}}]}}'
+
+    private, public = publish(tmp_path / "private", "own", "1"), lab.index / "arrays-2.4-py3-none-any.whl"
+    if case in ("unrelated", "no hashes"):
+        publish(lab.index, "own", "1", code={"unrelated.py": ""})
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        if case == "unreachable":
+            use_only_pip_conf(monkeypatch, f"retries = 0\nindex-url = http://127.0.0.1:{closed.getsockname()[1]}")
+        other = entry(public, public.as_uri() if case == "unreachable" else PYPI_FILES + public.name)
+        other = '{name = "arrays", version = "2.4"}' if case == "no hashes" else other
+        Path("pylock.toml").write_text(
+            f'lock-version = "1.0"\npackages = [{entry(private, private.as_uri())}, {other}]'
+        )
+        assert lab.provide("pylock.toml") == {"own": "1", "arrays": "2.4"}
+    assert Path(lab.folders[0], "own").is_dir()
+
+
+def test_the_project_around_the_installer_has_no_say(lab, monkeypatch):
+    monkeypatch.delenv("UV_NO_CONFIG")
+    monkeypatch.setenv("UV_OVERRIDE", "overrides.txt")
+    Path("overrides.txt").write_text("arrays==2.4")
+    Path("pyproject.toml").write_text(
+        '[project]\nname="p"\nversion="1"\n[tool.uv]\noverride-dependencies=["arrays==2.4"]'
+    )
+    assert lab.provide(["arrays==1.26"]) == {"arrays": "1.26"}
+
+
+@pytest.mark.parametrize("lab", ["uv"], indirect=True)
+@pytest.mark.parametrize(
+    "line", ["arrays==1.26", "arrays<2 ; os_name == 'posix'", "index/arrays-1.26-py3-none-any.whl"]
+)
+def test_a_requirement_that_the_machine_has_overridden_is_an_error(lab, tmp_path, monkeypatch, line):
+    monkeypatch.delenv("UV_NO_CONFIG")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    Path("uv").mkdir()
+    Path("uv/uv.toml").write_text('override-dependencies = ["arrays==2.4"]')
+    with pytest.raises(NotInstalled, match=r"override-dependencies(?s:.*)arrays"):
+        lab.provide([line])
 
 
 def test_the_lock_file_of_uv_is_installed(lab):

@@ -6,11 +6,12 @@ import pickle
 import socket
 import subprocess
 import sys
+import sysconfig
 import textwrap
 from pathlib import Path
 
 import pytest
-from tests.toy_packages import install, only_index, publish
+from tests.toy_packages import as_by_pip, install, only_index, publish
 from tests.waiting import TIMEOUT_S
 
 from tasksprint.executor.caller_code import archives
@@ -19,6 +20,7 @@ from tasksprint.worker.packages import distributions, installer
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not installer.find_uv(), reason="needs uv")]
 
+PLATFORM = sysconfig.get_platform().replace("-", "_")
 WORKER = """
 import pickle, subprocess, sys
 from tasksprint.worker.caller_code.requirements import provide_for_job
@@ -77,14 +79,63 @@ def test_an_optional_import_does_not_hide_a_package_that_cannot_be_installed(cal
 
 
 def test_a_machine_keeps_its_own_build_and_what_the_script_lacks(call):
-    install("script", "tensors", "2.5+cpu")
-    install("script", "other", "1+laptop")
+    as_by_pip(install("script", "tensors", "2.5+cpu"), PLATFORM)
+    as_by_pip(install("script", "other", "1+laptop"), PLATFORM)
     publish(Path("index"), "other", "1")
     for package in [("tensors", "2.5+cu12"), ("driver", "9")]:
         install("machine", *package)
     assert (
         call("import tensors, driver, other; print(tensors.VERSION, driver.VERSION, other.VERSION)") == "2.5+cu12 9 1"
     )
+
+
+OURS, OTHER = ({"toy.py": f"CODE = {it!r}"} for it in ("ours", "other"))
+
+
+@pytest.mark.parametrize(
+    ("version", "requirements"), [("1", "environment"), ("1+2.gabc", ["toy>=1"]), ("1", ["toy==1"])]
+)
+def test_other_code_under_the_scripts_name_and_version_never_runs(call, version, requirements):
+    """There is no script here that could send its files."""
+    install("script", "toy", version, code=OURS)
+    install("machine", "toy", "1", code=OTHER)
+    publish(Path("index"), "toy", "1", code=OTHER)
+    output = call("import toy; print(toy.CODE)", requirements)
+    assert (
+        output.startswith(f"NotInstalled toy is {version} in the script") and "other code than the script's" in output
+    )
+
+
+def test_the_index_replaces_other_files_of_the_same_version(call):
+    both("toy", "1", code=OURS)
+    install("machine", "toy", "1", code=OTHER)
+    assert call("import toy; print(toy.CODE)") == "ours"
+
+
+def test_an_unrelated_package_is_not_installed_as_a_dependency(call):
+    both("sampler", "1", "toy", "arrays")
+    both("arrays", "1")
+    install("script", "toy", "1", code=OURS)
+    publish(Path("index"), "toy", "1", code=OTHER)
+    assert call("import sampler; print(sampler.VERSION)") == "1" and installed() == ["arrays-1", "sampler-1"]
+
+
+@pytest.mark.parametrize("platform", ["any", PLATFORM])
+def test_a_corrected_file_is_sent(call, platform):
+    for place in ("script", "machine"):
+        as_by_pip(install(place, "toy", "1", code=OTHER), platform)
+    Path("script/toy.py").write_text(OURS["toy.py"])
+    assert call("import toy; print(toy.CODE)") == "ours"
+
+
+@pytest.mark.parametrize("setting", ["override-dependencies = ['toy==2']", "exclude-dependencies = ['toy']"])
+def test_a_setting_of_the_machine_does_not_replace_the_scripts_version(call, setting):
+    as_by_pip(both("toy", "1"), PLATFORM)
+    publish(Path("index"), "toy", "2")
+    install("machine", "toy", "2")
+    Path("uv.toml").write_text(setting)
+    output = call("import toy; print(toy.VERSION)", UV_NO_CONFIG="0", UV_CONFIG_FILE="uv.toml")
+    assert output.startswith("NotInstalled toy is 1 in the script, but 2 on ")
 
 
 def test_the_scripts_packages_may_disagree(call):

@@ -9,13 +9,13 @@ import subprocess
 import sys
 
 import pytest
-from tests.toy_packages import install
+from tests.toy_packages import as_by_pip, install
 
 from tasksprint.deploy import host, ssh_lease
-from tasksprint.executor.caller_code import archives
+from tasksprint.executor.caller_code import archives, script_packages
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.caller_code.requirements import provide
-from tasksprint.worker.packages import distributions, environments, installer, pip_settings
+from tasksprint.worker.packages import distributions, environments, file_digests, installer, pip_settings
 
 
 def test_the_versions_are_those_that_importlib_finds(tmp_path):
@@ -25,6 +25,41 @@ def test_the_versions_are_those_that_importlib_finds(tmp_path):
     assert {name: each.version for name, each in found.items()} == {"local": "2.1+cpu", "old-one": "3"}
     for name in ("msgspec", "pytest", "numpy"):
         assert distributions.installed()[name].version == importlib.metadata.version(name)
+
+
+def test_what_an_interrupted_pip_has_left_is_no_package(tmp_path):
+    install(tmp_path, "gauge", "1.9").rename(tmp_path / "~auge-1.9.dist-info")
+    install(tmp_path, "gauge", "2.0")
+    assert {name: it.version for name, it in distributions.installed([str(tmp_path)]).items()} == {"gauge": "2.0"}
+
+
+def survey(info):
+    return file_digests.survey(distributions.Distribution("1", str(info)))
+
+
+def test_the_digest_of_a_package_does_not_depend_on_its_installer_or_its_accelerators(tmp_path):
+    code = {"toy/__init__.py": "", "toy/table.json": "[]"}
+    others = {"bin/toy": "#!/other/python", "LICENSE": "", "toy/__pycache__/a.pyc": "", "toy/fast.so": ""}
+    plain = install(tmp_path / "a", "toy", "1", code=code)
+    assert survey(plain) == survey(as_by_pip(install(tmp_path / "b", "toy", "1", code=code | others), "linux_x86_64"))
+
+
+def test_a_file_is_read_only_if_it_is_newer_than_the_installation_or_has_another_size(tmp_path, monkeypatch):
+    info = as_by_pip(install(tmp_path, "toy", "1", code={"toy/__init__.py": "", "toy/table.json": "[1]"}))
+    with monkeypatch.context() as patch:
+        patch.delattr(file_digests, "checksum")
+        first = survey(info)
+    for text, time_s in [("[1]", 4e9), ("[2]", 4e9), ("[12]", 0)]:
+        (tmp_path / "toy/table.json").write_text(text)
+        os.utime(tmp_path / "toy/table.json", (time_s, time_s))
+        found = survey(info)
+        assert (found.digest != first.digest) == (found.edited == {"toy/table.json"}) == (text != "[1]")
+
+
+def test_a_file_that_another_package_has_overwritten_is_not_the_users_edit(tmp_path):
+    for name in ("vision", "headless"):
+        as_by_pip(install(tmp_path, name, "1", code={"vision.py": f"EDITION = {name!r}"}), "linux_x86_64")
+    assert script_packages.digests(distributions.installed([str(tmp_path)])) == ({}, [])
 
 
 def test_a_shared_namespace_does_not_count_as_a_module_of_the_package(tmp_path):

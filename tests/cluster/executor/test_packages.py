@@ -74,6 +74,8 @@ def lab(tmp_path_factory):
     own = folder / "script" / "site-packages"  # No index has the following packages.
     (install(own, "rarelib", "1") / "RECORD").unlink()  # As with Debian's packages, its files cannot be sent.
     install(own, "privatelib", "1")
+    install(own, "namesake", "1")
+    publish(folder / "index", "namesake", "1", code={"namesake.py": "VERSION = 'unrelated'"})
     install(own, "unsentlib", "1")  # No call imports it, so no machine has kept its files.
     for name in ("mapped", "kept", "child", "large"):
         code = {f"{name}.py": f"import wordlib\nVERSION = '2+cpu'\n# {os.urandom(MIB * (name == 'large')).hex()}"}
@@ -134,6 +136,12 @@ def test_a_call_gets_the_scripts_version(lab, body):
 )
 def test_the_script_sends_a_package_that_the_index_lacks(lab, call):
     assert run(lab, f"print({call})") == ("2+cpu", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("arguments", ["", "requirements=['namesake==1']"])
+def test_the_script_sends_a_package_whose_name_and_version_the_index_has_for_another(lab, arguments):
+    assert run(lab, "print(old.submit(version_of, 'namesake').result())", arguments) == ("1", "")
 
 
 @pytest.mark.slow

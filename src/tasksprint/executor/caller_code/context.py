@@ -223,10 +223,9 @@ class Contexts:
         plan = requirements.plan(self._store)
         parts = {part for each in (*plan.files, *plan.copies.values()) for part in each.parts}
         self._of_packages = {it.number: it for each in self._uploads.values() for it in each if it.number in parts}
-        text = " ".join([*plan.lines, *plan.constraints])
-        if plan.censored(text) == text:
+        if not plan.has_password:
             return [plan.as_setting()]
-        return [Call(operator.getitem, Call(uploaded, self._hide(plan.as_setting())), 0)]  # It has a password.
+        return [Call(operator.getitem, Call(uploaded, self._hide(plan.as_setting())), 0)]
 
     def _send(self, setup: Setup) -> SentContext:
         owner, modules, (path, authkey) = self._owner, self._modules, self._local

@@ -15,6 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 from tasksprint.basics.install_command import find_uv, install_command
 from tasksprint.data.inputs.decoding import text_of
+from tasksprint.worker.packages.plan import PYPI_FILES
 
 SUFFIXES = (".txt", ".in", ".lock", ".toml", ".py")
 # See https://pip.pypa.io/en/stable/reference/requirements-file-format/.
@@ -40,6 +41,7 @@ class Lines:
         self.lines: list[str] = []
         self.constraints: list[str] = []
         self.archives: list[tuple[Path, str]] = []  # Each local wheel or source archive, and the rest of its line.
+        self.links: list[str] = []  # See `PackagePlan.links`.
         self.secrets: list[str] = []  # The values of the variables that were expanded in URLs.
         self._seen: set[tuple[Path, bool]] = set()
 
@@ -55,7 +57,7 @@ class Lines:
             return
         self._seen.add(key)
         try:
-            lines = list(_lines_of(path))
+            lines = list(_lines_of(path, self.links))
         except (tomllib.TOMLDecodeError, UnicodeError, LookupError, TypeError, AttributeError) as error:
             raise ValueError(f"requirements: {path} is malformed ({type(error).__name__}: {error})") from None
         for line in lines:
@@ -97,14 +99,15 @@ def _local(location: str, folder: Path) -> Path | None:
     return None if "://" in location else folder / os.path.expanduser(location)
 
 
-def _lines_of(path: Path) -> Iterator[str]:
+def _lines_of(path: Path, links: list[str]) -> Iterator[str]:
+    """Yield the lines of a file. Those of a lock file also add to `links`."""
     text = text_of(path.read_bytes())
     if path.suffix == ".py":
         yield from _of_script(path, text)
     elif path.name == "uv.lock":
-        yield from _of_pylock(tomllib.loads(_exported(path)), path.parent)
+        yield from _of_pylock(tomllib.loads(_exported(path)), path.parent, links)
     elif path.suffix == ".toml" and "lock-version" in (lock := tomllib.loads(text)):
-        yield from _of_pylock(lock, path.parent)
+        yield from _of_pylock(lock, path.parent, links)
     elif path.suffix in (".toml", ".yml", ".yaml") or path.name in ("poetry.lock", "pdm.lock", "Pipfile.lock"):
         raise ValueError(f'requirements: export {path} as requirements.txt or pylock.toml, or use "environment"')
     else:
@@ -136,7 +139,7 @@ def _exported(path: Path) -> str:
     return done.stdout
 
 
-def _of_pylock(lock: Mapping[str, Any], folder: Path) -> Iterator[str]:
+def _of_pylock(lock: Mapping[str, Any], folder: Path, links: list[str]) -> Iterator[str]:
     """Convert a lock file, which few versions of pip read. See https://peps.python.org/pep-0751/."""
     packages = [each for each in lock.get("packages", []) if not each.get("directory", {}).get("editable")]
     packages = [each for each in packages if each["name"] != "tasksprint"]
@@ -145,7 +148,10 @@ def _of_pylock(lock: Mapping[str, Any], folder: Path) -> Iterator[str]:
     hashes = list(map(_hashes, packages))
     for package, own in zip(packages, hashes, strict=True):
         marker = f" ; {_for_default_groups(package['marker'], lock)}" if "marker" in package else ""
-        yield _requirement(package, folder) + marker + (own if all(hashes) else "")  # pip wants all or none.
+        if (url := _own_url(package, folder, has_hash=all(hashes))) is None and "index" not in package:
+            links += (_link(each, folder) for each in _files(package) if each.keys() & {"url", "path"})
+        wanted = f"=={package['version']}" if url is None else f" @ {url}"
+        yield package["name"] + wanted + marker + (own if all(hashes) else "")  # pip wants all or none.
 
 
 def _for_default_groups(marker: str, lock: Mapping[str, Any]) -> str:
@@ -159,18 +165,35 @@ def _for_default_groups(marker: str, lock: Mapping[str, Any]) -> str:
 
 
 def _hashes(package: Mapping[str, Any]) -> str:
-    files = [*package.get("wheels", ()), package.get("sdist", {}), package.get("archive", {})]
+    files = [*_files(package), package.get("archive", {})]
     return "".join(f" --hash=sha256:{it['hashes']['sha256']}" for it in files if "sha256" in it.get("hashes", ()))
 
 
-def _requirement(package: Mapping[str, Any], folder: Path) -> str:
+def _files(package: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    return [*package.get("wheels", ()), *filter(None, [package.get("sdist")])]
+
+
+def _url(source: Mapping[str, Any], folder: Path) -> str:
+    return str(source.get("url") or (folder / source["path"]).resolve().as_uri())
+
+
+def _link(file: Mapping[str, Any], folder: Path) -> str:
+    digest = file.get("hashes", {}).get("sha256")
+    return _url(file, folder) + (f"#sha256={digest}" if digest else "")
+
+
+def _own_url(package: Mapping[str, Any], folder: Path, *, has_hash: bool) -> str | None:
+    """Return the URL from which alone a package may come, or None if a machine may try its index first."""
     source = package.get("vcs") or package.get("archive") or package.get("directory")
     if source is None and len(wheels := package.get("wheels", ())) == 1 and "index" not in package:
-        # `pip lock` names no index. PyPI has neither a local file nor a version with a "+".
-        source = wheels[0] if "path" in wheels[0] or ("url" in wheels[0] and "+" in package["version"]) else None
+        # `pip lock` names no index. PyPI has neither a local file nor a version with a "+". Without a hash, an
+        # unrelated package of the machine's index would pass for a private one.
+        url = wheels[0].get("url", "")
+        is_private = not has_hash and url.endswith("-any.whl") and not url.startswith(PYPI_FILES)
+        source = wheels[0] if "path" in wheels[0] or "+" in package["version"] or is_private else None
     if source is None:
-        return f"{package['name']}=={package['version']}"
-    url = source.get("url") or (folder / source["path"]).resolve().as_uri()
+        return None
+    url = _url(source, folder)
     url = f"{source['type']}+{url}@{source['commit-id']}" if "vcs" in package else url
     inside = f"#subdirectory={source['subdirectory']}" if "subdirectory" in source else ""
-    return f"{package['name']} @ {url}{inside}"
+    return url + inside

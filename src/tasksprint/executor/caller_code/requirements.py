@@ -77,7 +77,7 @@ class Requirements:
         files = [_sent(path.name, path.read_bytes(), store)._replace(rest=rest) for path, rest in small]
         lines = [*read.lines, *(f"{path.absolute()}{rest}" for path, rest in large)]
         run = self._run if read.may_change else ""
-        plan = plan._replace(repeated=_repeated(lines))
+        plan = plan._replace(repeated=_repeated(lines), links=read.links)
         return plan._replace(lines=lines, constraints=read.constraints, files=files, secrets=read.secrets, run=run)
 
     def job_source(self) -> str:
@@ -85,7 +85,7 @@ class Requirements:
         if self._accepts_any:
             return ""
         plan = self.plan(archives.embed)
-        if plan.censored(text := " ".join([*plan.lines, *plan.constraints])) != text:  # A job's file is in the log.
+        if plan.has_password:  # A job's file is in the log.
             raise ValueError(
                 "requirements= has a password, which mapreduce and collections cannot keep secret: configure the "
                 "index on the machines instead"
@@ -99,6 +99,8 @@ def _of_script(store: archives.Store, room_bytes: int) -> PackagePlan:
 
     packages, copies = script_packages.installed(), {}
     origins = {name: url for name, each in packages.items() if (url := script_packages.origin(each)) is not None}
+    digests, edited = script_packages.digests(packages)
+    origins |= dict.fromkeys(edited, "")
     for size, name in sorted((script_packages.size_of(packages[it]), it) for it in origins if not origins[it]):
         package, record = packages[name], packages[name].record
         if (room_bytes := room_bytes - size) >= 0:
@@ -107,7 +109,7 @@ def _of_script(store: archives.Store, room_bytes: int) -> PackagePlan:
             copies[name] = SentFile(script_packages.wheel_name(name, package), record[:32], (), record=record)
     versions = {name: each.version for name, each in packages.items()}
     contents = {name: script_packages.contents(each) for name, each in packages.items()}
-    return PackagePlan(versions, contents=contents, origins=origins, copies=copies)
+    return PackagePlan(versions, contents=contents, origins=origins, copies=copies, digests=digests)
 
 
 def _repeated(lines: list[str]) -> dict[str, int]:

@@ -43,15 +43,16 @@ def provide(
     folders, path, exempt = [home, job_folder], [], list[str]()
     if plan.installs:
         packages = provision.installed(plan, distributions.installed(), folders, read_part)
-        path, exempt = [str(packages)], provision.ruled_out(packages)
+        path = [str(packages)]
         sys.path.insert(0, str(packages))
         site.addsitedir(str(packages))  # This processes the .pth files of the packages.
         invalidate_caches()
+        exempt = differences.exempt_from(plan, provision.ruled_out(packages), distributions.installed())
     if not (lacking := differences.lacking(plan, distributions.installed(), exempt)):
         return Provided(path, path)
     # The request is stored, so it has no password.
     lines = [line for line in plan.index_lines if plan.censored(line) == line]
-    stored = plan._replace(lines=lines, constraints=(), files=(), secrets=())
+    stored = plan._replace(lines=lines, constraints=(), files=(), secrets=(), links=())
     request = on_demand.Request(stored, lacking, exempt, folders, letters)
     try:
         folder = children.prepare(request, job_folder / UNPACKED, read_part)

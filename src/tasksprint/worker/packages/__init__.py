@@ -10,7 +10,7 @@ The machine's own environment is never changed. What it lacks goes into a direct
   and each is installed or sent when a call imports it.
 - A package from a URL is installed from that URL. A branch, URL or directory is installed again for each Executor,
   unless a commit or a hash fixes its content.
-- Packages from a path or a repository are sent in advance, up to 1 MiB in all, or 256 MiB with
+- Packages from a path or a repository, and edited ones, are sent in advance, up to 1 MiB in all, or 256 MiB with
   `requirements="environment"`.
 - Installed files are write-protected, and the sandbox hides them from other users.
 """

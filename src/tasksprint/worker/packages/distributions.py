@@ -35,14 +35,13 @@ class Distribution(NamedTuple):
     @property
     def record(self) -> str:
         """A digest of its list of files, which has their checksums."""
-        return hashlib.sha256(
-            repr(sorted(it for it in self.files().items() if "-info/" not in it[0])).encode()
-        ).hexdigest()
+        listed = sorted((path, it) for path, (it, _) in self.files().items() if "-info/" not in path)
+        return hashlib.sha256(repr(listed).encode()).hexdigest()
 
-    def files(self) -> dict[str, str]:
-        """Return its files beside its metadata directory, without bytecode. Each has its checksum, or ""."""
+    def files(self) -> dict[str, tuple[str, str]]:
+        """Return its files beside its metadata directory, without bytecode. Each has its checksum and size, or ""."""
         rows = (line.rsplit(",", 2) for line in self.read("RECORD").splitlines())
-        found = {row[0].strip('"'): row[1] for row in rows if len(row) == 3}
+        found = {row[0].strip('"'): (row[1], row[2]) for row in rows if len(row) == 3}
         return {
             path: it for path, it in found.items() if not path.startswith(("..", "/")) and "__pycache__" not in path
         }
@@ -70,6 +69,12 @@ def public(version: str) -> str:
     return version.partition("+")[0]
 
 
+def checksum(path: str) -> str:
+    """Return the checksum of a file, as a RECORD has it."""
+    with open(path, "rb") as file:
+        return "sha256=" + base64.urlsafe_b64encode(hashlib.file_digest(file, "sha256").digest()).decode().rstrip("=")
+
+
 def normalized(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
@@ -82,12 +87,17 @@ def installed(folders: Iterable[str] | None = None) -> dict[str, Distribution]:
     found: dict[str, dict[Distribution, None]] = {}
     for folder in sys.path if folders is None else folders:
         with suppress(OSError, TypeError, ValueError):  # `sys.path` may hold anything.
-            for entry in sorted(it for it in os.listdir(folder or ".") if it.endswith((".dist-info", ".egg-info"))):
+            for entry in sorted(filter(_is_metadata, os.listdir(folder or "."))):
                 path = os.path.abspath(os.path.join(folder, entry))
                 name, version = plain.groups() if (plain := _PLAIN_DIRECTORY.fullmatch(entry)) else _identity(path)
                 if name and version:
                     found.setdefault(normalized(name), {})[Distribution(version, path)] = None
     return {name: _in_effect(list(each)) for name, each in found.items()}
+
+
+def _is_metadata(entry: str) -> bool:
+    """An interrupted pip leaves the directories that it was removing behind, with `~` as their first letter."""
+    return entry.endswith((".dist-info", ".egg-info")) and not entry.startswith("~")
 
 
 def _in_effect(candidates: list[Distribution]) -> Distribution:
@@ -109,12 +119,11 @@ def _has_code(package: Distribution) -> bool:
 
 def _intact_share(package: Distribution) -> float:
     """Return the share of its modules that have the recorded checksum."""
-    listed = {path: it for path, it in package.files().items() if it and path.endswith(".py")}
+    listed = {path: it for path, (it, _) in package.files().items() if it and path.endswith(".py")}
     intact = 0
-    for path, checksum in listed.items():
-        with suppress(OSError), open(os.path.join(os.path.dirname(package.path), path), "rb") as file:
-            digest = base64.urlsafe_b64encode(hashlib.file_digest(file, "sha256").digest())
-            intact += checksum == f"sha256={digest.decode().rstrip('=')}"
+    for path, recorded in listed.items():
+        with suppress(OSError):
+            intact += recorded == checksum(os.path.join(os.path.dirname(package.path), path))
     return intact / len(listed) if listed else 1.0
 
 

@@ -23,6 +23,10 @@ from tasksprint.worker.packages import pip_settings
 QUIET_S, PROGRESS_S = 3.0, 10.0  # The time before the first report of progress, and between later ones.
 # These would send the packages to another place, or make uv wrap and colour its messages.
 _IGNORED = ("PIP_USER", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_PYTHON", "UV_SYSTEM_PYTHON", "FORCE_COLOR")
+_OVERRIDES = ("UV_OVERRIDE", "UV_EXCLUDE")  # These would replace or drop what is asked for.
+# uv takes settings from the project in or above its working directory, which may be the script's. It gets this empty
+# project instead, and so relative paths keep their meaning.
+_NO_PROJECT = "[tool.uv.workspace]\n"
 # A machine that cannot reach its index must be left out within seconds. The machine's own settings win.
 _IMPATIENT_UV = {"UV_HTTP_CONNECT_TIMEOUT": "3", "UV_HTTP_RETRIES": "1"}
 _IMPATIENT_PIP = {"timeout": "5", "retries": "1"}
@@ -41,7 +45,17 @@ class Installer(NamedTuple):
         `progress` regularly gets the last line of the output.
         """
         if self.name == "uv":
-            words = ["pip", "install", "--python", str(python), "--cache-dir", str(cache)]
+            python.with_name("pyproject.toml").write_text(_NO_PROJECT)
+            words = [
+                "pip",
+                "install",
+                "--python",
+                str(python),
+                "--cache-dir",
+                str(cache),
+                "--project",
+                str(python.parent),
+            ]
         else:
             words = ["--python", str(python), "install", "--no-user", "--no-compile", "--disable-pip-version-check"]
         with tempfile.TemporaryFile(dir=python.parent) as output:
@@ -61,11 +75,26 @@ class Installer(NamedTuple):
                         progress(f"{monotonic() - began_s:.0f} s: {last or self.name + ' is resolving'}")
             return (said() or f"it has exited with {process.returncode}") if process.returncode else ""
 
+    def unmet(self, python: Path, requirements: str) -> str:
+        """Return why the environment of `python` does not satisfy a requirements file, or "" if it does.
+
+        uv reports success even if the machine's `uv.toml` has overridden a requirement. pip has no such setting.
+        """
+        if self.name != "uv":
+            return ""
+        options = ["--no-config", "--no-cache", "--no-index", "--no-deps", "--dry-run", "--python", str(python)]
+        environment = {name: value for name, value in self.environment.items() if not name.startswith("UV_")}
+        done = subprocess.run(
+            [*self.program, "pip", "install", *options, "-r", requirements], env=environment | {"UV_NO_WRAP": "1"},
+            stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False,
+        )  # fmt: skip
+        return _GREETING.sub("", done.stderr).strip() if done.returncode else ""
+
 
 def choose(lines: Sequence[str] = ()) -> Installer | None:
     """Return uv, or else pip, set up to search the indexes that pip would for the lines of a requirements file."""
     environment = {**json.loads(os.environ.get(INSTALLER, "{}")), **os.environ, "UV_NO_WRAP": "1"}
-    environment = {name: value for name, value in environment.items() if name not in _IGNORED}
+    environment = {name: value for name, value in environment.items() if name not in _IGNORED + _OVERRIDES}
     environment.pop("PYTHONPATH", None)  # pip would count the packages there as installed in the overlay.
     if uv := find_uv():
         has_index_url = any(line.startswith(("-i", "--index-url")) for line in lines)
@@ -78,7 +107,7 @@ def choose(lines: Sequence[str] = ()) -> Installer | None:
     options = pip_settings.read(environment)
     environment |= {f"PIP_{name.upper()}": value for name, value in _IMPATIENT_PIP.items() if name not in options}
     if find_spec("pip") is not None:
-        return Installer("pip", [sys.executable, "-m", "pip"], environment)
+        return Installer("pip", [sys.executable, "-P", "-m", "pip"], environment)
     if (ensurepip := find_spec("ensurepip")) is not None and ensurepip.origin:
         for wheel in Path(ensurepip.origin).parent.glob("_bundled/pip-*.whl"):
             return Installer("pip", [sys.executable, str(wheel / "pip")], environment)

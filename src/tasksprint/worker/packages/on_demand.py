@@ -102,8 +102,11 @@ class Finder:
             if os.times().elapsed >= until_s and (failure := self._add(name, present)):
                 self._failures[name] = failure, os.times().elapsed + RETRY_S
             if failure:
-                here = present[name].version if name in present else "missing"
-                versions = f"{name} is {self._request.plan.versions[name]} in the script, but {here}"
+                wanted, here = (
+                    self._request.plan.versions[name],
+                    present[name].version if name in present else "missing",
+                )
+                versions = f"{name} is {wanted} in the script, but {'has other files' if here == wanted else here}"
                 raise NotInstalled(f"{versions} on {os.uname().nodename}: {failure}\n{ADVICE}")
             present = distributions.installed()
         self._waiting.pop(name, None)
@@ -113,10 +116,13 @@ class Finder:
         """Return "", or why the package cannot be installed."""
         request = self._request
         plan = differences.plan_for(name, request.plan, present, request.exempt)
-        if (packages := provision.existing(plan, present, request.folders)) is None:
-            failure = self._install(name, plan, present)
-            if (packages := provision.existing(plan, present, request.folders)) is None:
+        others = {each: it for each, it in present.items() if each != name}  # Its version may be the wanted one.
+        if (packages := provision.existing(plan, others, request.folders)) is None:
+            failure = self._install(name, plan, others)
+            if (packages := provision.existing(plan, others, request.folders)) is None:
                 return failure or "its installation has been removed"
+        if name not in distributions.installed([str(packages)]):
+            return "the installer has skipped it, as a setting such as `exclude-dependencies` makes it do"
         _activate(str(packages), {os.path.dirname(each.path) for each in present.values()})
         return ""
 

@@ -3,8 +3,12 @@
 Neither `--target` nor uv looks at another environment. The overlay therefore starts with a *stub* for each package of
 the machine, which has its metadata and no files. The installer keeps a stub that satisfies the requirements, as it
 would keep the package, and replaces the others. The remaining stubs are then deleted.
+
+An installer's success proves little: an index may have other code under the wanted name and version, and the machine's
+settings may override a requirement. So what has been installed is checked.
 """
 
+import html
 import os
 import re
 import shutil
@@ -14,9 +18,11 @@ import sysconfig
 import venv
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
+from tasksprint.worker.packages.differences import is_lacking
 from tasksprint.worker.packages.distributions import Distribution, bare_metadata, installed, normalized, public
-from tasksprint.worker.packages.plan import RULED_OUT, PackagePlan
+from tasksprint.worker.packages.plan import PYPI_FILES, RULED_OUT, PackagePlan
 
 _STUB = "tasksprint-stub"
 _VERSION = re.compile(r"(\d+!)?\d+(\.\d+)*((a|b|rc)\d+)?(\.post\d+)?(\.dev\d+)?(\+[a-z0-9.]+)?")
@@ -25,52 +31,79 @@ _FROM_FILE = re.compile(rf"^{_NAME}@|(?:^|/)(\w[\w.]*)-[^/]*\.whl")
 _PINNED = re.compile(rf"{_NAME}(?:\{{[^}}]*\}})?==")  # uv's messages have a marker in braces.
 _PINNED_TO = re.compile(rf"{_NAME}===?\s*([^\s;,]+)")
 _SPECIFIED = re.compile(rf"{_NAME}[<>=!~@(]")
+_BOUNDED = re.compile(rf"{_NAME}[<>=!~(]")
 NETWORK_FAULT = re.compile(r"Failed to (download `|fetch)|Retrying \(Retry\(total=0|due to an OSError")
 _DEPENDENT = re.compile(rf"{_NAME}(?:[<>=!]\S+ )?depends? on")
 
 Install = Callable[[list[str]], str]  # It takes the installer's arguments, and returns its output if it has failed.
 
 
+class Tools(NamedTuple):
+    install: Install
+    unmet: Callable[[str], str]  # It takes a requirements file, and returns why the overlay does not satisfy it.
+
+
 def packages_of(overlay: Path) -> Path:
     return Path(sysconfig.get_path("purelib", "venv", {"base": str(overlay)}))
 
 
-def build(overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], install: Install) -> str:
+def build(overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], tools: Tools) -> str:
     """Create the overlay for a machine with the `present` packages. Return "", or the output of a failed installer."""
-    if (failure := _build(overlay, plan, present, install)) and plan.repeated:
+    if (failure := _build(overlay, plan, present, tools)) and plan.repeated:
         # `pip freeze` also lists packages that only the script's machine can get. Each is left until it is imported.
         shutil.rmtree(overlay)
         lines = [line for index, line in enumerate(plan.lines) if index not in plan.repeated.values()]
         later = {name: plan.versions[name] for name in plan.repeated if name in plan.versions}
         pins = [f"{name}=={public(version)}" for name, version in later.items() if _VERSION.fullmatch(version)]
         rest = plan._replace(lines=lines, constraints=[*plan.constraints, *pins])
-        failure = _build(overlay, rest, present, install, later)
-    return failure
+        failure = _build(overlay, rest, present, tools, later)
+    if failure or not plan.is_exact or not (wrong := _unlike_the_scripts(overlay, plan)):
+        return failure
+    if not wrong.isdisjoint(_requested(plan) | plan.origins.keys()):
+        return f"it has found other code than the script's for {', '.join(sorted(wrong))}"
+    shutil.rmtree(overlay)  # Those are dependencies, and each is left until it is imported.
+    return build(overlay, plan._replace(origins={**plan.origins, **dict.fromkeys(wrong, "")}), present, tools)
+
+
+def _unlike_the_scripts(overlay: Path, plan: PackagePlan) -> set[str]:
+    """Return the packages of an exact plan that the overlay has in another version or with other files."""
+    added = installed([str(packages_of(overlay))])
+    return {name for name in added.keys() & plan.versions.keys() if is_lacking(name, plan, added)}
+
+
+def _requested(plan: PackagePlan) -> set[str]:
+    """Return the packages for which a line names a version or a file."""
+    return _from_files(plan) | {normalized(it[1]) for it in map(_SPECIFIED.match, plan.lines) if it}
+
+
+def _from_files(plan: PackagePlan) -> set[str]:
+    lines = (line for line in plan.lines if not line.startswith("-"))
+    return {normalized(it[1] or it[2]) for it in map(_FROM_FILE.search, lines) if it}
 
 
 def _build(
-    overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], install: Install, later: Iterable[str] = ()
+    overlay: Path, plan: PackagePlan, present: Mapping[str, Distribution], tools: Tools, later: Iterable[str] = ()
 ) -> str:
     """The script's packages that are named in `later` count as installed."""
     venv.EnvBuilder(symlinks=True).create(overlay)
     if os.path.exists(settings := f"{sys.prefix}/pip.conf"):
         (overlay / "pip.conf").symlink_to(settings)
-    # A file may have other content than an installed package of the same version.
-    from_files = {normalized(it[1] or it[2]) for it in map(_FROM_FILE.search, plan.lines) if it}
     packages = packages_of(overlay)
     # An index may have an unrelated package with the name of one that the script has from elsewhere.
     assumed = plan.origins if plan.is_exact else later
     stubs = {**present, **{name: Distribution(plan.versions[name], "") for name in assumed}}
     # A constraint counts only if the requirements need its package. Without a stub, the overlay shows whether they do.
     constrained = _other_versions(plan)
-    for name in stubs.keys() - from_files - constrained:
+    # A file may have other content than an installed package of the same version.
+    for name in stubs.keys() - _from_files(plan) - constrained:
         _add_stub(packages, name, stubs[name])
     inputs = overlay / "inputs"
     inputs.mkdir(0o700)  # The lines may have passwords.
     try:
-        for attempt in _attempts(plan):
-            failure, ruled_out = _install(attempt, from_files, inputs, install)
+        for attempt in _attempts(plan, inputs):
+            failure, ruled_out = _install(attempt, inputs, tools.install)
             if not failure:
+                failure = "" if plan.is_exact else _overridden(plan, packages, inputs, tools)
                 break
     finally:
         shutil.rmtree(inputs)
@@ -85,6 +118,15 @@ def _build(
     if not (packages / "bin").exists():  # The commands are found here, as after `pip install --target`.
         (packages / "bin").symlink_to(overlay / "bin")
     return failure
+
+
+def _overridden(plan: PackagePlan, packages: Path, inputs: Path, tools: Tools) -> str:
+    """Return which requirement the installed packages do not meet, or "". The stubs must still be there."""
+    added = installed([str(packages)])
+    unmet = ", ".join(sorted(it for it in _from_files(plan) & added.keys() if not added[it].read("direct_url.json")))
+    if not unmet and (lines := [re.split(r"\s--", line)[0] for line in plan.lines if _BOUNDED.match(line)]):
+        unmet = tools.unmet(_written(inputs / "bounds.txt", lines))
+    return unmet and f"a setting of the machine, such as `override-dependencies`, has replaced a requirement: {unmet}"
 
 
 def _other_versions(plan: PackagePlan) -> set[str]:
@@ -121,17 +163,31 @@ def _add_machines_packages(overlay: Path) -> None:
     (packages_of(overlay) / "tasksprint-machine.pth").write_text(line, encoding="ascii")
 
 
-def _attempts(plan: PackagePlan) -> list[PackagePlan]:
+def _attempts(plan: PackagePlan, inputs: Path) -> list[PackagePlan]:
     """A machine may not reach the indexes of a lock file. If the files are fixed, it tries only its own one first."""
     own = [line for line in plan.lines if not line.startswith("--extra-index-url")]
     is_fixed = plan.is_exact or all(line.startswith("-") or "--hash" in line for line in own)
-    return [plan._replace(lines=own), plan] if is_fixed and len(own) < len(plan.lines) else [plan]
+    attempts = [own, plan.lines] if is_fixed and len(own) < len(plan.lines) else [plan.lines]
+    # A machine with a mirror of PyPI often cannot reach PyPI itself.
+    if private := [link for link in plan.links if not link.startswith(PYPI_FILES)]:
+        attempts.append([*plan.lines, _find_links(inputs / "private.html", private)])
+    if plan.links and is_fixed and len(own) == len(plan.lines):
+        attempts.append([*own, "--no-index", _find_links(inputs / "all.html", plan.links)])
+    return [plan._replace(lines=lines) for lines in attempts]
 
 
-def _install(plan: PackagePlan, from_files: set[str], inputs: Path, install: Install) -> tuple[str, set[str]]:
+def _find_links(page: Path, links: Iterable[str]) -> str:
+    """Return the line that lets the installer choose among these files."""
+    _written(page, (f'<a href="{html.escape(link)}"></a>' for link in links))
+    return f"-f {page.as_uri()}"
+
+
+def _install(plan: PackagePlan, inputs: Path, install: Install) -> tuple[str, set[str]]:
     """Return "" or the output of a failed installer, and the packages for which the script's version is ruled out."""
     arguments = ["-r", _written(inputs / "requirements.txt", plan.lines)]
-    pinned = from_files | {normalized(it[1]) for it in map(_PINNED.match, (*plan.lines, *plan.constraints)) if it}
+    pinned = {normalized(it[1]) for it in map(_PINNED.match, (*plan.lines, *plan.constraints)) if it} | _from_files(
+        plan
+    )
     # A version that does not follow PEP 440, as some of Debian's, would make the whole file invalid.
     wanted = {name: public(it) for name, it in plan.versions.items() if name not in pinned}
     wanted = {name: it for name, it in wanted.items() if _VERSION.fullmatch(it)}
@@ -150,7 +206,7 @@ def _install(plan: PackagePlan, from_files: set[str], inputs: Path, install: Ins
             failure = later if NETWORK_FAULT.search(later := install_with(wanted)) else ""
         return failure, set()
     failure, dropped = _install_with_most(wanted, install_with)
-    named = from_files | {normalized(it[1]) for it in map(_SPECIFIED.match, plan.lines) if it}
+    named = _requested(plan)
     return failure, set() if failure else named | set(filter(is_available, dropped - named))
 
 

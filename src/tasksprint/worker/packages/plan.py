@@ -9,6 +9,7 @@ from tasksprint.worker.settings import ProcessSetting
 
 PROGRESS = "tasksprint: installing "  # The beginning of each line with which a worker reports its progress.
 RULED_OUT = "tasksprint-ruled-out.txt"  # Among installed packages, it lists those that may differ from the script's.
+PYPI_FILES = "https://files.pythonhosted.org/"
 _INDEX_OPTIONS = ("-i", "-f", "--index-url", "--extra-index-url", "--no-index", "--trusted-host")
 _CREDENTIALS = re.compile(r"(?<=://)(?!git@)[^/\s]+(?=@)")
 
@@ -52,6 +53,8 @@ class PackagePlan(NamedTuple):
     origins: Mapping[str, str] = {}  # Those that are from no index, each with its URL, or "" if it has none.
     copies: Mapping[str, SentFile] = {}  # The installed files of those without a URL. The large ones have no parts.
     repeated: Mapping[str, int] = {}  # The script's packages that `lines` only repeat, each with the index of its line.
+    digests: Mapping[str, str] = {}  # Those that are compared by their files, each with its digest (`file_digests`).
+    links: Sequence[str] = ()  # The URLs of a lock file's wheels and archives, for the packages that have no index.
 
     @property
     def installs(self) -> bool:
@@ -61,6 +64,11 @@ class PackagePlan(NamedTuple):
     def index_lines(self) -> list[str]:
         """The lines that say where to find packages."""
         return [line for line in self.lines if line.startswith(_INDEX_OPTIONS)]
+
+    @property
+    def has_password(self) -> bool:
+        text = " ".join([*self.lines, *self.constraints, *self.links])
+        return self.censored(text) != text
 
     def as_setting(self) -> ProcessSetting:
         """Return the plan as one of a context's process settings, made of built-in types."""

@@ -73,7 +73,8 @@ def _key(plan: PackagePlan, present: Mapping[str, Distribution]) -> str:
     versions = sorted(plan.versions.items()), sorted(present.items())
     files = [(each.name, each.digest, each.rest) for each in plan.files]
     wanted = [*plan.lines], [*plan.constraints], files, plan.is_exact, [*plan.origins], [*plan.repeated]
-    digest = hashlib.sha256(repr((sys.version, os.uname().machine, versions, wanted)).encode())
+    contents = sorted(plan.digests.items()), [*plan.links]
+    digest = hashlib.sha256(repr((sys.version, os.uname().machine, versions, wanted, contents)).encode())
     # Hash this machine's wheels by content, since one may be rebuilt under the same name.
     for wheel in filter(os.path.isfile, plan.lines):
         with open(wheel, "rb") as file:
@@ -158,9 +159,12 @@ def _install(folder: Path, present: Mapping[str, Distribution], read_part: ReadP
         with environments.use(cache := folder.parent / "cache"):
             return chosen.install(target / "bin" / "python", cache / "uv", arguments, progress)
 
+    def unmet(requirements: str) -> str:
+        return chosen.unmet(target / "bin" / "python", requirements)
+
     environments.delete(target)  # An earlier installation may have been killed.
     try:
-        failure = overlay.build(target, _with_files(plan, sent, read_part), present, install)
+        failure = overlay.build(target, _with_files(plan, sent, read_part), present, overlay.Tools(install, unmet))
     finally:
         environments.delete(sent)
     if failure:
