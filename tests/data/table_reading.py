@@ -28,6 +28,13 @@ def tables_of(path, columns=None, split=1 << 30, **options):
     return tables, bad, warnings
 
 
+def doubts_about(path, columns=None):
+    """Return the message about each column that keeps its text until its type is declared."""
+    args = command.arguments([str(path)], job=JOB, sides=[(0, {"columns": columns})])
+    assert not args["io"]["warnings"]
+    return reading.TableSchema.decoded(args["io"]["read"][0]["schema"]).doubts
+
+
 def table_of(path, columns=None, **options):
     tables, bad, _ = tables_of(path, columns, **options)
     if bad:

@@ -8,9 +8,8 @@ from decimal import Decimal
 import pytest
 from tests.apps.table_jobs import advised_columns
 from tests.data.reading import saved
-from tests.data.table_reading import JOB, reading, table_of
+from tests.data.table_reading import doubts_about, table_of
 
-from tasksprint.apps.mapreduce import command
 from tasksprint.sdk import TaskFailed
 
 DAYS = [date(2024, 1, 31), date(2024, 12, 1)]
@@ -25,9 +24,7 @@ def values_in(path, columns=None, **options):
 
 
 def doubt_about(path):
-    args = command.arguments([str(path)], job=JOB, sides=[(0, {"columns": None})])
-    assert not args["io"]["warnings"]
-    return reading.TableSchema.decoded(args["io"]["read"][0]["schema"]).doubts.get("value")
+    return doubts_about(path).get("value")
 
 
 @pytest.mark.parametrize(
@@ -58,8 +55,6 @@ def test_a_column_with_one_reading_is_converted(tmp_path, cells, values):
 @pytest.mark.parametrize(
     ("cells", "meanings"),
     [
-        ("950|1.200", [[950, 1200], [950, 1.2]]),
-        ("950|1,200", [[950, 1.2], [950, 1200]]),
         ("02/01/2024", [[date(2024, 1, 2)], [date(2024, 2, 1)]]),
         ("1/31/24|12/1/24", [DAYS]),
         ("31.01.24|01.12.24", [DAYS, [date(2031, 1, 24), date(2001, 12, 24)]]),

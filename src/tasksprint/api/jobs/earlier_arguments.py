@@ -18,22 +18,41 @@ def earlier_jobs(job: JobDefinition) -> Iterator[JobDefinition]:
     if not isinstance(arguments, dict) or "io" not in arguments:  # The user has given arguments of another form.
         return
     target = arguments.pop("target", None)
+    for each in _earlier_arguments(arguments):
+        earlier = job.with_arguments(each)
+        yield with_target(earlier, target["url"]) if target else earlier
+
+
+def _earlier_arguments(arguments: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    yield (of_0_7 := _of_0_7(arguments))
     for skip_binary in (False, True):  # This was set if an input was a directory or a pattern.
-        of_0_6 = _of_0_6(arguments, skip_binary)
+        of_0_6 = _of_0_6(of_0_7, skip_binary)
         of_0_3 = of_0_6 | ({"job": _without(of_0_6["job"], "shapes")} if "job" in of_0_6 else {})
-        for each in (of_0_6, of_0_3, _without(of_0_3, "io")):
-            earlier = job.with_arguments(each)
-            yield with_target(earlier, target["url"]) if target else earlier
+        yield from (of_0_6, of_0_3, _without(of_0_3, "io"))
+
+
+def _of_0_7(arguments: dict[str, Any]) -> dict[str, Any]:
+    def read(options: dict[str, Any]) -> dict[str, Any]:
+        return _with_schema_of(ReadOptions(**options), entries=9).as_json()
+
+    if "job" not in arguments:
+        return arguments
+    io = arguments["io"]
+    return arguments | {"io": io | {"read": list(map(read, io["read"]))}}
+
+
+def _with_schema_of(options: ReadOptions, entries: int) -> ReadOptions:
+    if not options.schema:
+        return options
+    from tasksprint.data.inputs.tables.column_types import TableSchema
+
+    return options._replace(schema=TableSchema.decoded(options.schema).encoded(entries))
 
 
 def _of_0_6(arguments: dict[str, Any], skip_binary: bool) -> dict[str, Any]:
     def read(options: dict[str, Any]) -> dict[str, Any]:
         found = ReadOptions(**options)._replace(skip_binary=skip_binary, exact=False)
-        if found.schema:
-            from tasksprint.data.inputs.tables.column_types import TableSchema
-
-            found = found._replace(schema=TableSchema.decoded(found.schema).encoded(entries=5))
-        return found.as_json()
+        return _with_schema_of(found, entries=5).as_json()
 
     io = arguments["io"]
     if "job" not in arguments:

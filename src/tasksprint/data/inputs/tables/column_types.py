@@ -65,6 +65,8 @@ class TableSchema(NamedTuple):
     doubts: Mapping[str, str] = {}  # The doubtful columns (see `inference`), each with the message that explains it.
     may_be_versions: Sequence[str] = ()  # See `inference.Reading`.
     ranked: Sequence[str] = ()  # The columns of text that Parquet stores as ordered categories.
+    # For each column of numbers whose spelling is inferred, a `decimal_marks.Witness` from the sample.
+    witnesses: Mapping[str, Sequence[str]] = {}
 
     def encoded(self, entries: int | None = None) -> str:
         """Return the schema as text. Legacy: earlier releases wrote only the first `entries`."""
@@ -85,6 +87,15 @@ def texts(values: Iterable[str]) -> Any:
     data = [value.encode(errors="replace") for value in values]
     buffers = array("i", accumulate(map(len, data), initial=0)), b"".join(data)
     return pyarrow.Array.from_buffers(STRING, len(data), [None, *map(pyarrow.py_buffer, buffers)])
+
+
+def present(cells: Iterable[str]) -> list[str]:
+    """Return the distinct cells that have a value, without the spaces around them."""
+    return [each for each in dict.fromkeys(map(str.strip, cells)) if each and each not in MISSING]
+
+
+def is_number(kind: Any) -> bool:
+    return bool(types.is_integer(kind) or types.is_floating(kind) or types.is_decimal(kind))
 
 
 def is_string(kind: Any) -> bool:

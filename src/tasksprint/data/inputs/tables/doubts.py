@@ -88,7 +88,7 @@ def code_among(values: Sequence[str], kind: Any) -> str:
     return found[0] if is_counted else ""
 
 
-def grouped_among(values: Sequence[str], *, has_semicolons: bool) -> str:
+def grouped_among(values: Sequence[str], *, has_semicolons: bool = False) -> str:
     """Return a float whose point may separate thousands, or else ""."""
     # A program that writes three decimals gives them to whole numbers too. Semicolons go with the decimal comma.
     if all(map(_GROUPED.fullmatch, values)) and (has_semicolons or _matching(values, r"-?[1-9]\d+")):

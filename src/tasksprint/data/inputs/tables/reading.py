@@ -24,12 +24,15 @@ from tasksprint.data.inputs.tables.column_types import (
     TableSchema,
     converted,
     from_values,
+    is_number,
     other_type,
     texts,
     widened,
     without_views,
 )
+from tasksprint.data.inputs.tables.decimal_marks import choice, is_ambiguous
 from tasksprint.data.inputs.tables.declaring import advice, missing_advice, name_of
+from tasksprint.data.inputs.tables.file_spelling import FileSpelling
 from tasksprint.data.inputs.tables.inference import reading_of
 from tasksprint.data.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
 from tasksprint.data.inputs.tables.spellings import NUMBERS, type_of
@@ -92,6 +95,7 @@ class _Reader:
         self._listed, self._options, self._limit, self._warn = listed, options, limit, warn
         self.schema, self._path = TableSchema.decoded(options.schema), shown_path(listed.path)
         self._form, self._unseen = "", self.schema.unseen if options.exact else ()
+        self._spelling = FileSpelling(listed, options, self.schema, limit)
         self._rows = self._read = 0  # What pyarrow has delivered.
         self.stored: list[Any] = []  # Tables without rows that have the fields and dictionaries of a Parquet file.
 
@@ -123,6 +127,7 @@ class _Reader:
         content.as_text(self._options, self._warn)
         if self._form == "jsonl":
             return json_tables(content, schema, self._limit)
+        self._spelling.may_have_semicolons = b";" in content.head
         return csv_tables(content, self._options, schema, self._limit)
 
     def _spelled(self, names: list[str]) -> list[str]:
@@ -175,6 +180,8 @@ class _Reader:
                 raise TaskFailed(
                     f"{self._path} has values of type {column.type} {self._misfit(field, better)}"
                 ) from None
+            if is_text and field.name in self._spelling.unproven and field.name in found:
+                self._spelling.check(field.name, column)
         return self._table(columns)
 
     def _rules(self, field: Any) -> Rules:
@@ -230,12 +237,21 @@ class _Reader:
                 if len(rows) > 1:
                     raise
                 raise Misfit(f"has the value {values[0]!r:.60} {self._explained(field, values[0])}") from None
+            if self._form in TABLE_TEXT_FORMATS and field.name in self._spelling.unproven:
+                self._spelling.check(field.name, texts(filter(None, values)))
         return self._table(columns)
 
     def _explained(self, field: Any, value: Any) -> str:
         if type(value) is str and any("\ud800" <= letter <= "\udfff" for letter in value):
             return f"in the column {field.name!r}, which is not UTF-8: name the file's --encoding"
-        better = other_type(field.type, value, is_text=self._form in TABLE_TEXT_FORMATS)
+        is_text = self._form in TABLE_TEXT_FORMATS
+        if is_text and value and (reason := self._spelling.disagreement(field.name, [value])):
+            return f"in the column {field.name!r}, which has no common spelling, because {reason}"
+        is_plain_number = is_number(field.type) and field.name not in self.schema.spellings
+        if type(value) is str and is_plain_number and is_ambiguous(cell := value.strip()):
+            way = choice(field.name, cell, self.schema.declaration, self._spelling.support if is_text else None)
+            return f"{self._described(field)}: {way}"
+        better = other_type(field.type, value, is_text=is_text)
         if type(value) is str and (ways := self._spellings_for(field, value)):
             return self._misfit(field, ways[0]) + "".join(f", or else declare {name_of(it)!r}" for it in ways[1:])
         is_word = better in (STRING, field.type) and type(value) is str and not any(map(str.isdigit, value))
@@ -245,23 +261,25 @@ class _Reader:
 
     def _spellings_for(self, field: Any, value: str) -> Sequence[Any]:
         """Return what to declare for a column in which a value does not fit, if its spelling is the reason."""
-        is_number = types.is_integer(field.type) or types.is_floating(field.type)
+        has_numbers = types.is_integer(field.type) or types.is_floating(field.type)
         if own := self.schema.spellings.get(field.name):
             with suppress(Misfit):  # A declared spelling has fractions too.
                 converted(texts([value]), type_of(own), Rules(is_text=True, spelling=own))
                 return [own]
-        elif is_number or types.is_temporal(field.type):
-            found = reading_of([value, "10"] if is_number else [value])  # A number stands among whole ones.
+        elif has_numbers or types.is_temporal(field.type):
+            found = reading_of([value, "10"] if has_numbers else [value])  # A number stands among whole ones.
             if (ways := [found.spelling] if found.spelling else found.choices) and type(ways[0]) is str:
-                return ways if (ways[0] in NUMBERS) == is_number else []
-            return [STRING, *ways] if ways and is_number else []  # The value may be a code.
+                return ways if (ways[0] in NUMBERS) == has_numbers else []
+            return [STRING, *ways] if ways and has_numbers else []  # The value may be a code.
         return []
 
     def _misfit(self, field: Any, better: Any, other_way: str = "") -> str:
+        return f"{self._described(field)}: {other_way}{advice(self.schema.declaration, {field.name: better})}"
+
+    def _described(self, field: Any) -> str:
         origin = "as declared" if field.name in self.schema.declared else "judging by a sample of the input"
-        way = advice(self.schema.declaration, {field.name: better})
         kind = f"{field.type} in the spelling {it!r}" if (it := self.schema.spellings.get(field.name)) else field.type
-        return f"in the column {field.name!r}, which has the type {kind} {origin}: {other_way}{way}"
+        return f"in the column {field.name!r}, which has the type {kind} {origin}"
 
     def _check_names(self, found: Iterable[Any], stored: Iterable[Any] = ()) -> None:
         """Fail if a file has a column that the schema lacks, or lacks one without a declared type."""

@@ -8,7 +8,7 @@ import json
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import accumulate, chain
+from itertools import accumulate, chain, product
 from typing import Any
 
 import pyarrow
@@ -31,9 +31,11 @@ from tasksprint.data.inputs.tables.column_types import (
     Misfit,
     TableSchema,
     array_of,
+    is_number,
     is_string,
     widened,
 )
+from tasksprint.data.inputs.tables.decimal_marks import Witness, disagreement, is_ambiguous, witness_in
 from tasksprint.data.inputs.tables.declaring import Declaration, advice, declaration_of, declared
 from tasksprint.data.inputs.tables.inference import Reading, reading_of, spelling_for
 from tasksprint.sdk import TaskFailed
@@ -53,7 +55,7 @@ def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int) -> 
     """
     wanted = declared(columns)
     declaration, is_selection = declaration_of(wanted), wanted.pop(..., True) is not None
-    samples = [_Sample(files, limit, declaration) for files in groups]
+    samples = [Sample(files, limit, declaration) for files in groups]
     names = dict.fromkeys(name for sample in samples for name in sample.names)
     unknown = {name: kind for name, kind in wanted.items() if name not in names}
     for name, kind in unknown.items():
@@ -71,19 +73,19 @@ def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int) -> 
     return schemas
 
 
-class _Sample:
+class Sample:
     """What the sampled places of some files say about their columns."""
 
     def __init__(self, files: Sequence[InputFile], limit: int, declaration: Declaration) -> None:
         self.names: dict[str, None] = {}
         self._wanted = [name for name, _ in declaration if name is not None]
         self._declaration, self._missing = declaration, {word for _, options in files for word in options.missing}
-        self._has_semicolons = False
+        self._has_semicolons: dict[str, bool] = {}  # By path.
         self.path = ""
         places = list(_places(files))
         # Whether the input may have further columns, in a file that is not sampled or in a row of JSON.
         self.is_sparse = len({str(listed.path) for listed, _ in places}) < len(files)
-        self._text_rows: list[dict[str, Any]] = []
+        self._text_rows: dict[str, list[dict[str, Any]]] = {}  # By path.
         self._typed_rows: list[dict[str, Any]] = []
         self._stored: list[dict[str, Any]] = []  # The types of each Parquet file.
         self._pandas: dict[str, Any] = {}  # How pandas describes the columns of the first Parquet file.
@@ -98,12 +100,13 @@ class _Sample:
             self.path, form = content.path, format_in(content, options)
             listed = listed if content.is_splittable else listed._replace(begin=0)
             stored = parquet_schema(content) if form == "parquet" else None
-            if form in TABLE_TEXT_FORMATS and not self.names:  # The header has the names even if there are no rows.
+            if form in TABLE_TEXT_FORMATS and self.path not in self._has_semicolons:
                 content.as_text(options, lambda warning: None)
                 if content.span[1]:
                     layout = csv_start(content, options, limit)[1]
-                    self.names = dict.fromkeys(self._spelled(layout.names))
-                    self._has_semicolons = layout.dialect.delimiter[0] == ";"
+                    # The header has the names even if there are no rows.
+                    self.names = self.names or dict.fromkeys(self._spelled(layout.names))
+                    self._has_semicolons[self.path] = layout.dialect.delimiter[0] == ";"
         if stored is not None:
             self._pandas = self._pandas if self._stored else stored.pandas_metadata or {}
             self._stored.append(dict(zip(self._spelled(stored.names), stored.types, strict=True)))
@@ -124,7 +127,7 @@ class _Sample:
             self.is_sparse |= form not in TABLE_TEXT_FORMATS
             if rows and form in TABLE_TEXT_FORMATS and (names := self._spelled(list(rows[0]))) != list(rows[0]):
                 rows = [dict(zip(names, row.values(), strict=True)) for row in rows]
-        (self._text_rows if form in TABLE_TEXT_FORMATS else self._typed_rows).extend(rows)
+        (self._text_rows.setdefault(self.path, []) if form in TABLE_TEXT_FORMATS else self._typed_rows).extend(rows)
         self.names |= dict.fromkeys(name for name in dict.fromkeys(chain.from_iterable(rows)) if type(name) is str)
 
     def _spelled(self, names: list[str]) -> list[str]:
@@ -133,6 +136,7 @@ class _Sample:
     def schema(self, columns: dict[str, Any], is_selection: bool) -> TableSchema:
         """Return the schema of these columns, each of which has a declared type or spelling, or None."""
         readings = {name: self._reading(name, kind) for name, kind in columns.items()}
+        numbers = [name for name, each in readings.items() if is_number(each.kind) and type(columns[name]) is not str]
         fields = [(name, STRING if each.kind == pyarrow.null() else each.kind) for name, each in readings.items()]
         return TableSchema(
             pyarrow.schema(fields, self._metadata_for(fields)),
@@ -144,7 +148,30 @@ class _Sample:
             doubts={name: it.doubt(name, self._declaration) for name, it in readings.items() if it.doubtful_cell},
             may_be_versions=[name for name, each in readings.items() if each.may_be_versions],
             ranked=[name for name, kind in fields if is_string(kind) and self._is_ordered(name)],
+            witnesses={name: it for name in numbers if (it := next(self._witnesses(name), None)) and it.mark},
         )
+
+    def witness(self, path: str, name: str, more: Sequence[str] = ()) -> Witness | None:
+        """Judge a column by the sampled cells of one file, and by `more` of its cells."""
+        cells = [*self._cells(name, self._text_rows.get(path, ())), *more]
+        return witness_in(path, cells, has_semicolons=self._has_semicolons.get(path, False))
+
+    def support(self, paths: Iterable[str]) -> Witness | None:
+        """Return a number with a certain decimal mark, if all columns of these files that have one agree on it."""
+        found: dict[str, Witness] = {}
+        for path, name in product(paths, self.names):
+            witness = self.witness(path, name)
+            is_new = witness is not None and witness.mark not in found and not is_ambiguous(witness.cell)
+            if witness and is_new and is_number(reading_of(self._cells(name, self._text_rows[path])).kind):
+                found[witness.mark] = witness
+        return next(iter(found.values())) if len(found) == 1 else None
+
+    def _witnesses(self, name: str) -> Iterator[Witness]:
+        return filter(None, (self.witness(path, name) for path in self._text_rows))
+
+    def _cells(self, name: str, rows: Iterable[dict[str, Any]]) -> list[str]:
+        cells = dict.fromkeys([row.get(name) for row in rows])
+        return [cell for cell in cells if cell and cell.strip() not in self._missing]
 
     def _is_ordered(self, name: str) -> bool:
         return any(getattr(each.get(name), "ordered", False) for each in self._stored)
@@ -161,11 +188,15 @@ class _Sample:
     def _reading(self, name: str, declared: Any) -> Reading:
         if type(declared) is str:
             return Reading(spellings.type_of(declared), declared)
-        cells = [cell for cell in dict.fromkeys([row.get(name) for row in self._text_rows]) if cell]
-        cells = [cell for cell in cells if cell.strip() not in self._missing]
+        cells = self._cells(name, chain.from_iterable(self._text_rows.values()))
         if declared is not None:
-            return Reading(declared, spelling_for(cells, declared))
-        reading = reading_of(cells, has_semicolons=self._has_semicolons)
+            spelling = spelling_for(cells, declared)
+            # Without a local spelling, a declared type makes each point a decimal one.
+            witnesses = [each for each in self._witnesses(name) if each.mark or spelling] if is_number(declared) else []
+            if reason := disagreement(name, witnesses, self._declaration, spelling):
+                raise InputError(f"the column {name!r} has no common spelling, because {reason}")
+            return Reading(declared, spelling)
+        reading = self._file_by_file(name, reading_of(cells))
         kinds = [reading.kind, *(each[name] for each in self._stored if name in each)]
         values = [value for row in self._typed_rows if (value := row.get(name)) is not None]
         values = [value for value in values if type(value) is not str or value not in self._missing]
@@ -179,6 +210,19 @@ class _Sample:
                 better = widened([*kinds, array_of([each for each in values if each not in MISSING]).type])
             way = advice(self._declaration, {name: better})
             raise InputError(f"the column {name!r} has values of different types ({seen}): {way}") from None
+
+    def _file_by_file(self, name: str, together: Reading) -> Reading:
+        """Return the reading of all files' cells together, unless some file alone would be read in another way."""
+        if not is_number(together.kind) and (not together.doubtful_cell or together.words):
+            return together
+        witnesses = list(self._witnesses(name))
+        if reason := disagreement(name, witnesses, self._declaration, together.spelling):
+            return Reading(STRING, "", witnesses[0].cell, disagreement=reason)
+        if is_number(together.kind) and witnesses and not witnesses[0].mark:
+            together = Reading(STRING, "", witnesses[0].cell, ("1.234,5", pyarrow.float64()))
+        if together.has_open_mark:
+            return together._replace(support=self.support(each.path for each in witnesses))
+        return together
 
 
 def _first_items(blocks: Iterable[Block]) -> Iterator[Any]:

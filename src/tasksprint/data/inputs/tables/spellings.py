@@ -44,11 +44,15 @@ def standardised(column: Any, spelling: str) -> Any:
     return _numbers(column, *NUMBERS[spelling]) if spelling in NUMBERS else _dates(column, spelling)
 
 
-def _numbers(column: Any, point: str, marks: str) -> Any:
+def number_pattern(point: str, marks: str) -> str:
+    """Return a regular expression for the numbers with this decimal separator and these separators of thousands."""
     grouped = rf"[1-9]\d{{0,2}}([{marks}]\d{{3}})+|[1-9]\d?(,\d\d)+,\d{{3}}"  # The second form is India's.
     whole = grouped if marks == "," else grouped.partition("|")[0]
-    pattern = rf"^[-+]?(({whole}|\d+)([{point}]\d+)?|[{point}]\d+)([eE][-+]\d+)?$"
-    if compute.all(compute.match_substring_regex(column, pattern)).as_py() is False:
+    return rf"^[-+]?(({whole}|\d+)([{point}]\d+)?|[{point}]\d+)([eE][-+]\d+)?$"
+
+
+def _numbers(column: Any, point: str, marks: str) -> Any:
+    if compute.all(compute.match_substring_regex(column, number_pattern(point, marks))).as_py() is False:
         raise ValueError("a cell is not a number")
     for mark in marks:
         column = compute.replace_substring(column, mark, "")
