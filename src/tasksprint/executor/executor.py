@@ -333,8 +333,8 @@ class Executor(ProcessPoolExecutor):
             output: A directory to create for the output files, or a URL such as `"s3://bucket/result"`.
             **options: Any other name that a job file may define (`combine`, `sort_values`, `stages` and others; see
                 docs/mapreduce.md), and `input_format`, `encoding`, `delimiter`, `quoting`, `header`, `include_hidden`,
-                `missing`, `output_format`, `compression`, `output_header`, `escape_formulas`, `exclude_output`,
-                `parts`, `memory_mib` and `skip` (see docs/formats.md).
+                `missing`, `total_row`, `output_format`, `compression`, `output_header`, `escape_formulas`,
+                `exclude_output`, `parts`, `memory_mib` and `skip` (see docs/formats.md).
 
         Returns:
             The paths or URLs of the output files if `output` is given, and otherwise all output pairs.

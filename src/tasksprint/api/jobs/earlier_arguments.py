@@ -33,12 +33,13 @@ def _earlier_arguments(arguments: dict[str, Any]) -> Iterator[dict[str, Any]]:
 
 def _of_0_7(arguments: dict[str, Any]) -> dict[str, Any]:
     def read(options: dict[str, Any]) -> dict[str, Any]:
+        options = _without(options, "total_row") if options.get("total_row") == "check" else options
         return _with_schema_of(ReadOptions(**options), entries=9).as_json()
 
     if "job" not in arguments:
         return arguments
     io = arguments["io"]
-    return arguments | {"io": io | {"read": list(map(read, io["read"]))}}
+    return arguments | {"job": _without(arguments["job"], "is_join"), "io": io | {"read": list(map(read, io["read"]))}}
 
 
 def _with_schema_of(options: ReadOptions, entries: int) -> ReadOptions:

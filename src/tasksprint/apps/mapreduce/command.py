@@ -43,7 +43,7 @@ WHOLE_FILE_BYTES = 128 * MIB
 UNPACKED_FACTOR = 16  # Parquet and compressed files are assumed to be this many times larger in memory.
 SHAPES_MAX = 20  # More inputs than this are assumed to be the files of one table, which a shell wildcard has named.
 SHAPES_BYTES = 16 << 10  # The maximum size of the column names in the arguments of each task.
-READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header", "missing")
+READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header", "missing", "total_row")
 COMPRESSION_NAMES = {"gzip": "gz", "bzip2": "bz2", "zstd": "zst"}
 
 
@@ -144,12 +144,22 @@ def arguments(
         on_refusal(refusal)
     if requests := _requests(stages, sides, len(paths)):
         reads = with_schemas(requests, inputs, reads, described)
+        if any(stage.reduce for stage in stages):
+            wishes = [(reading | own).get("total_row") for own in owns or [{}] * len(paths)]
+            reads = [
+                read._replace(total_row="check") if read.schema and not wish else read
+                for read, wish in zip(reads, wishes, strict=True)
+            ]
+            if stages[0].join or any(side for side, _ in sides):
+                described["is_join"] = True
         if sides or output_format == "csv":  # A collection drops the outlines that it does not need.
             described["outlines"] = True
         is_packed = any(cannot_be_cut(path, read.format) for path, read in files)
         described["input_bytes"] = total * (UNPACKED_FACTOR if is_packed else 1)
     elif any(read.missing for read in reads):
         raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
+    if any(read.total_row == "drop" and not read.schema for read in reads):
+        raise InputError("--total-row is an option for tables, which need map_table or map_tables: filter other rows")
     is_uniform = all(read == reads[0] for read in reads)
     return {
         "job": described,

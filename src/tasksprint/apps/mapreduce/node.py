@@ -15,7 +15,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.mapreduce import functions, join_keys, programs, tables
+from tasksprint.apps.mapreduce import functions, join_keys, programs, tables, total_rows
 from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
 from tasksprint.apps.mapreduce.naming import output_name
@@ -244,6 +244,8 @@ class MapReduceNode(Node):
         problems = join_keys.unrelated(each for report in reports for each in report.get("columns", ()))
         for problem in problems or join_keys.mismatches(note for report in reports for note in report.get("keys", ())):
             task_state().refuse(problem)
+        for problem in total_rows.joined(note for report in reports for note in report.get("total_rows", ())):
+            raise TaskFailed(problem)
         own = self._warnings.messages()
         found = Warnings([*warnings, *own, *(each for report in reports for each in report["warnings"])])
         messages = found.messages()
@@ -269,6 +271,7 @@ class MapReduceNode(Node):
         key_types = task_state().key_types
         join: dict[str, Any] = {"keys": key_types.notes(), "columns": list(key_types.columns.items())}
         join["exact"] = any(join.values()) and task_state().is_exact
+        join["total_rows"] = list(task_state().total_rows.items())
         report = {"skipped": skipped, "warnings": self._warnings.messages()}
         return {"report": report | {name: notes for name, notes in join.items() if notes}}
 
@@ -290,6 +293,8 @@ class MapReduceNode(Node):
                 self.log(f"skipped {message}")
             function, start, items = mapping(source), 0, block.items
             task_state().stored = block.stored
+            if block.total_row and total_rows.is_counted(function, block.total_row.table):
+                self._refuse_total_row(job, source, block.total_row.refusal)
             if code.batch and items:
                 items = [items]
             while start < len(items):
@@ -315,6 +320,12 @@ class MapReduceNode(Node):
                     self.log(f"skipped {where}: {error!r:.{SHOWN_CHARS}}")
             self._report_progress(block.read)
         return skipped
+
+    def _refuse_total_row(self, job: dict[str, Any], source: Source, refusal: str) -> None:
+        """Fail now, or in a join leave the decision to the last task, which knows all sides."""
+        if not job.get("is_join") or not (shape := shape_of(job, source.input)):
+            raise TaskFailed(refusal)
+        task_state().total_rows.setdefault(shape.first_input, refusal)
 
     def _map_file(
         self, into: PairSink, function: Callable[[Any], Pairs], source: Source, blocks: Iterable[Block]

@@ -6,7 +6,7 @@ Messages name the options of the command line. They come from nodes of any relea
 import re
 
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
-from tasksprint.data.inputs.options import INPUT_FORMATS, QUOTINGS
+from tasksprint.data.inputs.options import INPUT_FORMATS, QUOTINGS, TOTAL_ROWS
 
 # The flags whose keyword is not their own name with underscores.
 RENAMED = {
@@ -14,8 +14,11 @@ RENAMED = {
     "memory": "memory_mib=", "no-output-header": "output_header=False", "set": "settings=", "skip-bad-records": "skip=",
     "split": "split_bytes=", "keep-formulas": "escape_formulas=False", "exclude-output": "exclude_output=True",
 }  # fmt: skip
-ALIKE = ("delimiter", "encoding", "header", "input-format", "mapper", "missing", "output-format", "parts", "quoting")
-_WORD = "|".join((*INPUT_FORMATS, *OUTPUT_FORMATS, *QUOTINGS))
+ALIKE = (
+    "delimiter", "encoding", "header", "input-format", "mapper", "missing", "output-format", "parts", "quoting",
+    "total-row",
+)  # fmt: skip
+_WORD = "|".join((*INPUT_FORMATS, *OUTPUT_FORMATS, *QUOTINGS, *TOTAL_ROWS))
 _FLAG = rf"(?<!\S)--({'|'.join((*RENAMED, *ALIKE))})(?![\w-])"
 _QUOTED = r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\""""
 _SETTING_VALUES = {"true": "True", "false": "False"}

@@ -18,6 +18,7 @@ class TaskState:
     inspected: set[str] = field(default_factory=set)  # The checks that a task makes only once, and has made.
     header: Sequence[str] = ()  # The columns of the latest table for the output, which may have had no rows.
     stored: Any = None  # The `Block.stored` of the block that is being mapped.
+    total_rows: dict[int, str] = field(default_factory=dict)  # For the sides of a join that have one, the refusal.
 
     def refuse(self, message: str) -> None:
         """Fail the job, whose result would be wrong. Legacy: one from before release 0.7 finishes with a warning."""

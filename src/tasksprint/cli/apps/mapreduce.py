@@ -29,7 +29,7 @@ FORMATS = ("lines", "jsonl", "csv", "tsv", "json", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
 FORWARDED_OPTIONS = (  # The options that are passed to `mapreduce_job` unchanged.
     "mapper", "reducer", "input_format", "encoding", "delimiter", "quoting", "header", "include_hidden",
-    "output_format", "output_header", "escape_formulas", "parts", "skip", "missing", "exclude_output",
+    "output_format", "output_header", "escape_formulas", "parts", "skip", "missing", "total_row", "exclude_output",
 )  # fmt: skip
 
 
@@ -96,6 +96,11 @@ job_options = stacked(
         metavar="WORD",
         multiple=True,
         help="A word for a missing number, date or boolean in the tables of map_table. It may be repeated.",
+    ),
+    click.option(
+        "--total-row",
+        type=click.Choice(["drop", "keep"]),
+        help="Whether map_table gets a last row of totals in CSV input.  [default: fail if reduce would count it]",
     ),
     click.option(
         "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."

@@ -15,6 +15,7 @@ class Block:
     bad: Iterable[str] = ()  # An error message for each record that could not be parsed.
     is_table: bool = False  # True if the item is an Arrow table, which is too much to skip as a bad record.
     stored: Any = None  # The `StoredFields` of a table that comes from Parquet, if the output is Parquet too.
+    total_row: Any = None  # The `TotalRow` with which an earlier block of the file has ended.
 
 
 class JsonLine(NamedTuple):

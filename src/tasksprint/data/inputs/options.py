@@ -10,6 +10,7 @@ from tasksprint.data.inputs.shape import Shape
 
 INPUT_FORMATS = (*TEXT_FORMATS, "json", "msgpack", "parquet")
 QUOTINGS = ("double", "backslash", "none")
+TOTAL_ROWS = ("drop", "keep")
 DELIMITER_NAMES = {"comma": ",", "semicolon": ";", "tab": "\t", "\\t": "\t", "pipe": "|", "space": " "}
 
 
@@ -35,6 +36,8 @@ class ReadOptions(NamedTuple):
     schema: str = ""  # If the input is read as Arrow tables, their encoded `tables.column_types.TableSchema`.
     for_tables: bool = False  # The rows become tables, which check only the columns that they have.
     missing: Sequence[str] = ()  # Further words for a missing value in the columns of tables that are not text.
+    # What to do with the total row of a table (see `tables.total_rows`): one of `TOTAL_ROWS`, or "check" to report it.
+    total_row: str = "keep"
 
     def format_of(self, name: str) -> str:
         """Return the format of the file with this name, or "" if only its content can tell."""
@@ -57,10 +60,12 @@ def checked_options(
     quoting: str | None = None,
     header: int | str | None = None,
     missing: str | Sequence[str] | None = None,
+    total_row: str | None = None,
 ) -> ReadOptions:
     """Validate the user's options and return them. Raise `InputError` with the allowed values if one is invalid."""
     check_choice("input format", input_format, INPUT_FORMATS)
     check_choice("quoting", quoting, QUOTINGS)
+    check_choice("--total-row", total_row, TOTAL_ROWS)
     delimiter = DELIMITER_NAMES.get(delimiter or "", delimiter or "")
     if delimiter[1:] not in ("", " ") or delimiter.startswith(('"', "\r", "\n", "  ")):
         raise InputError(f"the delimiter is one character, or comma, semicolon, tab, pipe or space, not {delimiter!r}")
@@ -68,7 +73,8 @@ def checked_options(
     if not isinstance(words, list | tuple | set | frozenset) or not all(isinstance(word, str) for word in words):
         raise InputError(f"missing is a word or a list of words, such as ['-', '-999'], not {missing!r:.100}")
     found = ReadOptions(input_format or "", _codec(encoding), delimiter, quoting or "", _header_line(header))
-    return found._replace(exact=True, missing=tuple(sorted(word.strip() for word in words)))
+    words = tuple(sorted(word.strip() for word in words))
+    return found._replace(exact=True, missing=words, total_row=total_row or "keep")
 
 
 def check_choice(what: str, value: str | None, choices: tuple[str, ...]) -> None:

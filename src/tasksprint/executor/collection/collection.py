@@ -32,7 +32,8 @@ Verb = Callable[[Items], Items]
 class Gathering(Protocol):
     """An operation that needs a shuffle.
 
-    It turns items into records before the shuffle, and turns the records back into items afterwards.
+    It turns items into records before the shuffle, and turns the records back into items afterwards. If it only
+    arranges them, and aggregates nothing, its attribute `keeps_items` is true.
     """
 
     def records(self, items: Items, side: int) -> Records:
@@ -95,6 +96,8 @@ class ReduceByKey:
 class Join:
     """The shuffle of `Collection.join`."""
 
+    keeps_items = True
+
     def records(self, items: Items, side: int) -> Records:
         for key, value in task_state().key_types.watching(side, map(self._pair, items)):
             yield key, pickle.dumps((side, key, value))
@@ -122,7 +125,7 @@ class Sort:
     """The shuffle of `Collection.sort`."""
 
     key: Callable[[Any], Any] | None
-    sort_outputs = True
+    sort_outputs = keeps_items = True
 
     def records(self, items: Items, side: int) -> Records:
         return ((self.key(item) if self.key else item, pickle.dumps(item)) for item in items)
@@ -552,4 +555,6 @@ class Collection:
         chains = [(side, linked(verbs, gatherings[0], 0, form, outlines)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
+        if all(getattr(gathering, "keeps_items", False) for gathering, _ in self._stages):
+            options["total_row"] = options.get("total_row") or "keep"
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

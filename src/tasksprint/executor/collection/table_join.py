@@ -28,6 +28,7 @@ class TableJoin:
     """An inner join on the columns `on`, or else on the first column of each side, which then has no nulls."""
 
     on: tuple[str, ...] = ()
+    keeps_items = True
 
     def records(self, items: Iterable[Any], side: int) -> Iterator[tuple[int, bytes]]:
         for item in items:

@@ -1,7 +1,8 @@
 """Parse CSV and JSON Lines with pyarrow, as long as its result is certain to equal that of the row reader."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import chain, pairwise
 from typing import Any
 
 import pyarrow
@@ -27,8 +28,13 @@ class Irregular(Exception):
     """Only the row reader can tell what the next rows are, or what is wrong with them."""
 
 
-def csv_tables(content: Content, options: ReadOptions, schema: TableSchema, limit: int) -> Iterator[Parsed]:
-    """Yield the rows that start in this task's range. The columns are strings, and empty cells are null."""
+def csv_tables(
+    content: Content, options: ReadOptions, schema: TableSchema, limit: int, drops: Callable[[dict[str, str]], bool]
+) -> Iterator[Parsed]:
+    """Yield the rows that start in this task's range. The columns are strings, and empty cells are null.
+
+    `drops` gets all cells of the last row, and returns whether to leave it out.
+    """
     if content.span[1] == 0:
         return
     unit, layout, data_start = csv_start(content, options, limit)
@@ -42,12 +48,19 @@ def csv_tables(content: Content, options: ReadOptions, schema: TableSchema, limi
     header = {name: cell for name, cell in zip(layout.names, layout.header, strict=False) if name in wanted}
     # A repeated header needs no search if it would not fit into the columns' types.
     is_searched = header and all(_fits(cell, schema, name, options) for name, cell in header.items())
-    for data, position in _whole_rows(content, unit, dialect, data_start):
-        if data:
-            table = _csv_table(data, layout, wanted)
-            if is_searched and _may_repeat(table, header):
-                raise Irregular
-            yield table, position
+    pieces = (each for each in _whole_rows(content, unit, dialect, data_start) if each[0].lstrip(b"\r\n"))
+    for (data, position), following in pairwise(chain(pieces, [None])):  # type: ignore[misc]
+        table = _csv_table(data, layout, wanted)
+        if is_searched and _may_repeat(table, header):
+            raise Irregular
+        yield table[:-1] if following is None and drops(_last_row(data, layout)) else table, position
+
+
+def _last_row(data: bytes, layout: Layout) -> dict[str, str]:
+    line = data.rstrip(b"\r\n").rpartition(b"\n")[2]
+    text = (data if line.count(b'"') % 2 else line).decode("utf-8", "surrogateescape")  # The row may have more lines.
+    *_, cells = filter(None, layout.dialect.reader(layout.dialect.lines(text), strict=False))
+    return dict(zip(layout.names, cells, strict=False))
 
 
 def _fits(cell: str, schema: TableSchema, name: str, options: ReadOptions) -> bool:

@@ -1,0 +1,66 @@
+"""A total row fails the aggregates that would count it, and no other job."""
+
+import operator
+
+import pytest
+from tests.apps.mapreduce_jobs import failure, lines_of
+from tests.apps.table_jobs import load_compiled_modules, pyarrow, unchanged
+from tests.data.reading import saved
+
+pytestmark = pytest.mark.integration
+SALES = "city,cents\n" + "Oslo,3\nLima,7\n" * 100 + "Total,1000\n"
+REFUSAL = "sales.csv ends in a row labelled 'Total', the sum of the rows above: use --total-row drop"
+JOB = """
+columns = ["cents"]
+
+def map_table(table):
+    yield "all", sum(table["cents"].to_pylist())
+
+def reduce(key, sums):
+    yield key, sum(sums)
+"""
+
+
+@pytest.fixture
+def sales(tmp_path):
+    load_compiled_modules()
+    return str(saved(tmp_path / "sales.csv", SALES))
+
+
+def total_of(tables):
+    return next(iter(tables.aggregate(total=("cents", "sum"))))["total"]
+
+
+def cities(table):
+    return table.filter(pyarrow.compute.not_equal(table["city"], "Total"))
+
+
+def test_a_job_with_reduce_fails_until_the_row_is_dropped_or_kept(run, sales):
+    assert REFUSAL in failure(run, JOB, sales, split_bytes=500)
+    assert lines_of(run(JOB, sales, split_bytes=500, total_row="drop")[1]) == ["all\t1000"]
+    assert lines_of(run(JOB, sales, total_row="keep")[1]) == ["all\t2000"]
+
+
+def test_the_aggregates_of_a_collection_fail(read, sales):
+    tables = read(sales).map_tables(unchanged)
+    for result in read(sales).aggregate(rows=(None, "count")), tables.reduce_by_key(operator.add):
+        with pytest.raises(AssertionError, match=REFUSAL):
+            list(result)
+    assert total_of(read(sales, total_row="drop")) == 1000
+
+
+def test_a_row_that_is_filtered_out_or_only_copied_does_no_harm(read, sales):
+    assert total_of(read(sales).map_tables(cities)) == 1000
+    assert len(list(read(sales).map_tables(unchanged).sort(operator.itemgetter("cents")))) == 201
+
+
+def test_a_company_called_total_is_counted(read, tmp_path, sales):
+    path = saved(tmp_path / "oil.csv", "name,year,cents\nShell,2024,5\nTotal,2024,7\n")
+    assert total_of(read(str(path))) == 12
+
+
+def test_a_join_fails_only_if_both_sides_have_the_row(read, tmp_path, sales):
+    people = "city,people\nOslo,1\nLima,2\n"
+    assert total_of(read(sales).join(read(str(saved(tmp_path / "a.csv", people))), on="city")) == 1000
+    with pytest.raises(AssertionError, match=REFUSAL):
+        total_of(read(sales).join(read(str(saved(tmp_path / "b.csv", people + "Total,3\n"))), on="city"))
