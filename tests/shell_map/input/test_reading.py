@@ -25,6 +25,16 @@ def test_a_list_from_windows_is_read_with_one_warning(values, encoding, capfd):
     assert capfd.readouterr().err.count("Windows line ends") == 1
 
 
+@pytest.mark.parametrize("read_bytes", [2, 1 << 16])
+@pytest.mark.parametrize(
+    ("content", "wanted"),
+    [(b"a\rb c\r\rd\r", ["a", "b c", "", "d"]), ("a\rb".encode("utf-16"), ["a", "b"]), (b"a\rb\nc\n", ["a\rb", "c"])],
+)
+def test_lines_may_end_in_cr_unless_the_list_has_lf(values, monkeypatch, capfd, read_bytes, content, wanted):
+    monkeypatch.setattr(argument_reader, "READ_BYTES", read_bytes)
+    assert values(content) == wanted and not capfd.readouterr().err
+
+
 def test_an_explicit_delimiter_preserves_all_other_bytes(values):
     assert values(b"\xff\xfea\r\n\0\0b", b"\0") == ["\udcff\udcfea\r\n", "", "b"]
 

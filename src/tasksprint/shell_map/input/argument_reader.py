@@ -4,8 +4,10 @@ import os
 import select
 import sys
 from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from tasksprint.data.inputs.decoding import decoded
+from tasksprint.data.inputs.detection import HEAD_BYTES, line_end_of
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.input.arguments import InputSource
 from tasksprint.shell_map.output.printer import warn
@@ -16,14 +18,14 @@ LINE_MAX_BYTES = 4 << 20
 
 
 def values(source: InputSource, delimiter: bytes | None) -> Iterator[str]:
-    """Open the source and return its values. Without a `delimiter`, a file is text with Unix or Windows newlines."""
+    """Open the source and return its values. Without a `delimiter`, a file is text with LF, CRLF or CR line ends."""
     if source.file is None:
         return _words(source, os.fsdecode(delimiter or b"\n"))
     name = "standard input" if source.file == "-" else source.file
     chunks = _chunks(_open(source.file), name)
     if delimiter is not None:
         return _lines(chunks, delimiter, name)
-    return _without_carriage_returns(_lines(_as_arguments(chunks, name), b"\n", name), name)
+    return _without_carriage_returns(_text_lines(_as_arguments(chunks, name), name), name)
 
 
 def read(descriptor: int, size: int, name: str) -> bytes:
@@ -70,6 +72,16 @@ def _as_arguments(chunks: Iterator[bytes], name: str) -> Iterator[bytes]:
         raise MapError(
             f"{name} starts with a UTF-16 byte order mark but is not valid UTF-16: save it as UTF-8", 2
         ) from None
+
+
+def _text_lines(chunks: Iterator[bytes], name: str) -> Iterator[str]:
+    """Split text at its kind of line end. The first LF settles that, so no line of a slow pipe is held back."""
+    head = bytearray()
+    for chunk in chunks:
+        head += chunk
+        if b"\n" in chunk or len(head) >= HEAD_BYTES:
+            break
+    yield from _lines(chain([bytes(head)], chunks), line_end_of(bytes(head)), name)
 
 
 def _lines(chunks: Iterable[bytes], delimiter: bytes, name: str) -> Iterator[str]:
