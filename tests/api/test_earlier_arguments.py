@@ -1,7 +1,8 @@
-"""`run --data-dir` recognises the job that release 0.6 made of the same command line."""
+"""`run --data-dir` recognises the job that an earlier release made of the same command line."""
 
 import json
 
+import pytest
 from tests.data.reading import saved
 
 from tasksprint.api.jobs.earlier_arguments import earlier_jobs
@@ -19,3 +20,14 @@ def test_a_join_of_directories_has_its_earlier_arguments(tmp_path):
     }
     job = next(each["job"] for each in forms if each.get("io") == io)
     assert job["options"] == "{}" and "exact" not in job
+
+
+def test_an_aggregate_of_tables_has_the_arguments_of_release_0_7(tmp_path):
+    column_types = pytest.importorskip("tasksprint.data.inputs.tables.column_types")
+    source = saved(tmp_path / "job.py", "def map_table(table): pass\ndef reduce(key, values): pass\n")
+    job = mapreduce_job(str(source), [str(saved(tmp_path / "a.csv", "k,a\nx,1.5\n"))])
+    io = json.loads(next(earlier_jobs(job)).spec.args)["io"]
+    fields = column_types.pyarrow.schema({"k": "string", "a": "float64"})
+    schema = column_types.TableSchema(fields, [], False, may_be_versions=["a"]).encoded(entries=9)
+    assert io["read"] == [{"exact": True, "schema": schema}]
+    assert io["write"] == {"header": True, "escape_formulas": False}

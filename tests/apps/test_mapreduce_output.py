@@ -210,6 +210,16 @@ def test_what_release_0_2_wrote_is_written_with_one_warning(form, pair, text):
     assert files == [text * 2]
 
 
+@pytest.mark.parametrize("pair", [("a\tb", 1), ("a\nb", None), ("a", "b\nc")])
+@pytest.mark.parametrize("end", ["", "sort_outputs = True"], ids=["map only", "merged"])
+def test_text_that_reads_back_differently_fails_unless_text_was_chosen(run, tmp_path, pair, end):
+    job, path = f"def map(line):\n    yield {pair!r}\n{end}", saved(tmp_path / "in.txt", "x\n")
+    error = failure(run, job, path, skip=1)
+    assert f"the key {pair[0]!r} is refused" in error and "--output-format text" in error
+    values, files = run(job, path, output_format="text")
+    assert files == ["\t".join(str(each) for each in pair if each).encode() + b"\n"] and values["warnings"]
+
+
 def test_json_warns_when_it_converts_dict_keys_to_strings():
     _, items, (warning,) = written([[("a", {"x": 1}), ("b", [{1: 2}]), ("c", {2: 3})]], "jsonl")
     assert items[1] == ["b", [{"1": 2}]] and "first for the key 'b'" in warning
@@ -231,7 +241,7 @@ def test_a_final_carriage_return_is_written_with_a_warning(run, tmp_path):
 
 def test_a_line_break_in_a_key_gets_a_warning_without_a_reduce_function_too(run, tmp_path):
     path = saved(tmp_path / "x.jsonl", '"a"\n"b\\nc"\n')
-    values, files = run("sort_outputs = True\n", path)
+    values, files = run("sort_outputs = True\n", path, output_format="text")
     assert b"".join(files) == b"a\nb\nc\n"
     assert ["several lines, first for the key 'b\\nc'" in warning for warning in values["warnings"]] == [True]
 

@@ -39,7 +39,8 @@ def _of_0_7(arguments: dict[str, Any]) -> dict[str, Any]:
     if "job" not in arguments:
         return arguments
     io = arguments["io"]
-    return arguments | {"job": _without(arguments["job"], "is_join"), "io": io | {"read": list(map(read, io["read"]))}}
+    io = io | {"read": list(map(read, io["read"])), "write": _without(io["write"], "is_default_text")}
+    return arguments | {"job": _without(arguments["job"], "is_join"), "io": io}
 
 
 def _with_schema_of(options: ReadOptions, entries: int) -> ReadOptions:

@@ -93,6 +93,7 @@ def arguments(
     if unknown := sorted(reading.keys() - set(READ_OPTIONS)):
         raise TypeError(f"MapReduce has no option {unknown[0]!r}")
     compression = COMPRESSION_NAMES.get(compression, compression or "")
+    has_chosen_format = output_format is not None
     output_format, compression = formats.of_output(output, output_format, compression, by_programs=not job)
     owns = [{name: value for name, value in own.items() if name != "columns"} for _, own in sides]
     reads = [checked_options(**reading | own) for own in owns] or [checked_options(**reading)] * len(paths)
@@ -160,6 +161,9 @@ def arguments(
         raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
     if any(read.total_row == "drop" and not read.schema for read in reads):
         raise InputError("--total-row is an option for tables, which need map_table or map_tables: filter other rows")
+    write = {"header": output_header, "escape_formulas": escape_formulas}
+    if job and output_format == "text" and not has_chosen_format:
+        write["is_default_text"] = True
     is_uniform = all(read == reads[0] for read in reads)
     return {
         "job": described,
@@ -169,7 +173,7 @@ def arguments(
         "parts": parts or min(PARTS_MAX, max(1, -(-total // PART_BYTES))),
         "io": {
             "read": [read.as_json() for read in (reads[:1] if is_uniform else reads)],
-            "write": {"header": output_header, "escape_formulas": escape_formulas},
+            "write": write,
             "warnings": warnings,
             "all_reports": True,
         },

@@ -3,10 +3,10 @@
 A pair that would read back differently causes a warning, and one that cannot be written at all fails the job. Both
 messages name its key.
 
-Text output warns of a line break, a tab in a key that has a value, a CR at the end of a line, and U+FEFF at the start
-of a part, and writes them as they are. In JSON Lines, bytes fail, and `NaN` and `Infinity` cause a warning, because
-strict parsers refuse them. JSON turns the keys of a dict into text, with a warning, and escapes an invalid byte as a
-lone surrogate.
+Text output fails at a line break, and at a tab in a key that has a value, because no reader could restore such a pair.
+If the user has chosen text, it only warns, as it does of a CR at the end of a line and U+FEFF at the start of a part.
+In JSON Lines, bytes fail, and `NaN` and `Infinity` cause a warning, because strict parsers refuse them. JSON turns the
+keys of a dict into text, with a warning, and escapes an invalid byte as a lone surrogate.
 """
 
 import bz2
@@ -46,6 +46,7 @@ class WriteOptions(NamedTuple):
 
     header: bool = True  # Write a header line in CSV.
     escape_formulas: bool | None = False  # Whether to escape or to keep formulas in CSV. With None, they are an error.
+    is_default_text: bool = False  # True if the output is text only because the user has not chosen a format.
     # Legacy: true if the job was submitted before release 0.3. Its remaining output files must then have the same
     # format as those already written.
     legacy: bool = False
@@ -129,7 +130,7 @@ class TextOutput(Output):
 
     def __init__(self, file: IO[bytes], options: WriteOptions, warn: Warn) -> None:
         super().__init__(file)
-        self._strict = not options.legacy
+        self._strict, self._is_default = not options.legacy, options.is_default_text
         self._warn, self._caveats = warn, Caveats(warn)
         self._is_at_start = True
         self._lines = Lines(self._write, self._explain if self._strict else None)
@@ -161,14 +162,17 @@ class TextOutput(Output):
         self._file.write(data)
 
     def _explain(self, key: Any, value: Any) -> None:
-        """Warn about a pair that does not read back from its line of text."""
+        """Refuse, or warn about, a pair that does not read back from its line of text."""
+        way, is_refused = "use --output-format jsonl or csv", self._is_default
         if "\n" in f"{key}{value}":
             reason = "a pair with a line break reads back as several lines"
         elif value is not None and "\t" in f"{key}":
             reason = "a key with a tab reads back only up to that tab"
         else:
-            reason = "lines that end with CR read back without it"
-        self._caveats.add(reason, key, "use --output-format jsonl or csv")
+            reason, is_refused = "lines that end with CR read back without it", False
+        if is_refused:
+            raise Unwritable(key, f"is refused, because {reason}: {way}, or to write it anyway, --output-format text")
+        self._caveats.add(reason, key, way)
 
 
 class MessageOutput(Output):
