@@ -89,7 +89,8 @@ class _Sum:
 
 
 def _sums_for(name: str, cell: str) -> Iterator[_Sum]:
-    for mark in ".," if re.search(r"\d", cell) else ():
+    certain = re.search(r"([.,])\d\d?\D*$", cell)
+    for mark in certain[1] if certain else ".," if re.search(r"\d", cell) else ():
         if re.fullmatch(_NUMBER, last := _bare(texts([cell]), mark)[0].as_py()):
             yield _Sum(name, mark, last)
 
