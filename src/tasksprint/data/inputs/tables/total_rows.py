@@ -19,7 +19,7 @@ from tasksprint.data.inputs.tables.column_types import PROBED_CELLS, texts
 
 LABEL_CHARS = 40
 LABELS_MAX = 10  # A label that more rows have is a category, as in official statistics.
-ROUNDING_SHARE = 0.01  # Rounded numbers may miss their total by at most this share of it.
+ROUNDING_SHARE = 0.025  # Rounded numbers may miss their total by at most this share of it.
 _WORDS = (
     "totals?", "sum", "summe", "(ins)?gesamt(summe|ergebnis|betrag)?", "total(e|es|i|t|e?n)", "totaal", "totaux",
     "somme", "suma", "soma", "summa", "razem", "celkem", "yhteensä", "toplam", "итого", "всего",
