@@ -47,6 +47,7 @@ TABLE = [
     ("apps.calls.exceptions", "tasksprint.pickling.exceptions", "Unpicklable create restore restore_reduced"),
     ("apps.calls.given", "tasksprint.pickling.call_inputs", "InputFailed mapped memmap_view read_only result shared"),
     ("worker.packages.provision", "tasksprint.worker.packages.provision", "Unreachable"),
+    ("pickling.secret_variables", "tasksprint.pickling.secret_variables", "load"),
     ("worker.pickling.given", "tasksprint.pickling.call_inputs", "raw"),
     ("apps.calls.given", "tasksprint.legacy.worker.pickles_0_2", "cached module_globals rebuilt"),
     ("apps.calls.inner", "tasksprint.worker.nested_calls", "Inner=NestedCall _itself"),

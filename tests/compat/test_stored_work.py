@@ -50,6 +50,31 @@ def test_unfinished_calls_of_a_dask_graph_run(graph, old, new, tmp_path):
     assert set((tmp_path / "passed").read_text().split()) == {"7"}
 
 
+KEYED = """
+from tasksprint import Node, Scheduler
+
+class Job(Scheduler):
+    def init(self, args):
+        self.finish({})
+
+class Work(Node):
+    pass
+"""
+
+
+@pytest.mark.parametrize("version", since("0.4", in_ci=(PREVIOUS,)))
+def test_the_variables_of_its_ended_jobs_are_erased(old, new, tmp_path):
+    def files_with_value():
+        paths = (each for each in (tmp_path / "data").rglob("*") if each.is_file())
+        return {each.name.partition("-")[0] for each in paths if b"of-an-old-job" in each.read_bytes()}
+
+    (tmp_path / "job.py").write_text(KEYED)
+    old.run("run", "job.py", "--data-dir", "data", "--env", "KEY=of-an-old-job")
+    assert files_with_value() >= {"journal", "ended.db"}
+    new.run("run", "job.py", "--data-dir", "data")
+    assert not files_with_value()
+
+
 TWO_MAPS = """
 import os, pathlib, time
 

@@ -256,7 +256,7 @@ def test_close_waits_for_the_snapshot_thread(tmp_path: Path, monkeypatch: pytest
     release = threading.Event()
     written: list[bool] = []
 
-    def write_late(segments: Segments, index: int, pieces: SnapshotChunks) -> None:
+    def write_late(segments: Segments, index: int, pieces: SnapshotChunks, is_whole: bool) -> None:
         written.append(release.wait(0.2))
 
     monkeypatch.setattr(Segments, "write_snapshot", write_late)

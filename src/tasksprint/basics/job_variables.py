@@ -4,6 +4,7 @@ No process gets such a command line: `programs.command_variables` takes the valu
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any
 
 HIDDEN = "(hidden)"
@@ -22,6 +23,11 @@ def hidden(command: Sequence[str]) -> list[str]:
         words.append(f"{name}={HIDDEN}" if is_assignment and sign else word)
         is_assignment = word == "env" or (is_assignment and bool(sign))
     return words
+
+
+def has_variables(command: Sequence[str]) -> bool:
+    """Return whether a command sets variables, even if their values are hidden."""
+    return any(word == "env" and "=" in after for word, after in pairwise(command))
 
 
 def hidden_in_status(status: Mapping[str, Any]) -> dict[str, Any]:

@@ -17,7 +17,7 @@ def _data_of_call(line: TaskLine) -> tuple[bytes, list[InputLine]]:
     The function and the modules are left out because the user may have edited that code between the two jobs.
     """
     args = json.loads(bytes(line.args))
-    code = [args.get(name) for name in ("function", "modules", "context", "script")]
+    code = [args.get(name) for name in ("function", "modules", "context", "script")] + args.get("secrets", [])
     inputs = [each for number, each in zip(args.get("given_by", ()), line.inputs, strict=True) if number not in code]
     return json.dumps([args.get(name) for name in DATA_FIELDS]).encode(), inputs
 

@@ -16,11 +16,10 @@ import msgspec
 from tasksprint.basics.job_variables import HIDDEN
 from tasksprint.client.logs.job_logs import TASKS
 from tasksprint.replay.errors import ReplayError
-from tasksprint.storage import ended_jobs
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.wire import queries
 from tasksprint.wire.fetch_messages import LogKind
-from tasksprint.wire.task_log import JobLine, TaskLine, decode
+from tasksprint.wire.task_log import InputLine, JobLine, TaskLine, decode
 
 TIMED_FIELDS = frozenset({"short_s", "journal", "journals"})  # The arguments that make a task measure or limit time.
 
@@ -45,7 +44,7 @@ class JobHistory:
         return [word.partition("=")[0] for word in self.about.node if word.endswith(f"={HIDDEN}")]
 
     def reveal(self, status: Mapping[str, Any]) -> None:
-        """Take the values of the job's variables from its status."""
+        """Take the values of the job's variables from its status, which has them until the job ends."""
         self.about = msgspec.structs.replace(self.about, node=status.get("node", self.about.node))
 
     def take_variables(self, environment: Mapping[str, str]) -> None:
@@ -59,6 +58,11 @@ class JobHistory:
     def is_step(self, line: TaskLine) -> bool:
         """Return whether a task is a step of an actor or a stream, whose result depends on the earlier steps."""
         return self.is_executor_job and "step" in _arguments(line)
+
+    def secret_inputs(self, line: TaskLine) -> list[InputLine]:
+        """Return the inputs in which a call has got the values of its Executor's variables."""
+        arguments = _arguments(line) if self.is_executor_job else {}
+        return [line.inputs[arguments["given_by"].index(number)] for number in arguments.get("secrets", ())]
 
     def timed_tasks(self) -> set[int]:
         """Return the tasks whose results may differ between runs even if the user's function is deterministic.
@@ -141,12 +145,6 @@ def from_folder(folder: Path, job_id: str) -> JobHistory:
         found.program = next(
             (path.read_bytes() for path in folder.glob(f"client-*/programs/{found.about.program}")), b""
         )
-    for archive in folder.glob(f"coordinator-*/jobs/{ended_jobs.NAME}") if found.hidden_variables else ():
-        from tasksprint.coordinator.requests.ended_jobs import status_of
-
-        with contextlib.closing(ended_jobs.EndedJobs(archive.parent)) as jobs:
-            if record := jobs.record(job_id):
-                found.reveal(status_of(record))
     return found
 
 

@@ -4,12 +4,18 @@ Small inputs come from the task's record. Other inputs are fetched from the clus
 otherwise recomputed by running the tasks that produced them.
 """
 
+import os
 import secrets
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from msgspec import Raw
+from msgspec.json import encode
+from msgspec.structs import replace
+
 from tasksprint.apps.files.layout import KEPT
+from tasksprint.pickling import secret_variables
 from tasksprint.programs.node_process import Run
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.replay.errors import ReplayError
@@ -98,7 +104,7 @@ class TaskReplayer:
         needed: dict[int, None] = {}
         work = [number]
         while work:
-            for each in self._job.task(work.pop()).inputs:
+            for each in self._inputs_of(self._job.task(work.pop())):
                 if not bytes(each.value) and each.task not in needed and not await self._fetch(each):
                     needed[each.task] = None
                     work.append(each.task)
@@ -137,10 +143,17 @@ class TaskReplayer:
 
     def _run_of(self, number: int) -> Run:
         line: TaskLine = self._job.task(number)
-        inputs = [self._input(each) for each in line.inputs]
+        inputs = [self._input(each) for each in self._inputs_of(line)]
         return Run(
             number, 1, line.name, bytes(line.args), inputs, line.seed, str(self._folder / "tasks" / f"{number}.1")
         )
+
+    def _inputs_of(self, line: TaskLine) -> list[InputLine]:
+        """Return a task's inputs, with this process's environment in place of the values of the job's variables."""
+        if not (secret := self._job.secret_inputs(line)):
+            return line.inputs
+        own = Raw(encode(secret_variables.stand_in(os.environ)))
+        return [replace(each, value=own) if each in secret else each for each in line.inputs]
 
     def _input(self, line: InputLine) -> Input:
         if bytes(line.value):

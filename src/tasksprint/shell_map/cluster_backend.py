@@ -77,7 +77,8 @@ class ClusterMapBackend:
 
     async def __aenter__(self) -> ClusterMapBackend:
         try:
-            self._caller_job = await CallerJob.open(self._connection, JobSpec("map", [], self._node, b"null", 0))
+            spec = JobSpec("map", [], self._node, b"null", 0, sends_variables=bool(self._arguments["variables"]))
+            self._caller_job = await CallerJob.open(self._connection, spec)
         except BaseException:
             await self._connection.close()
             raise

@@ -113,6 +113,18 @@ class EndedJobs:
 
         self._transact(work, None)
 
+    def rewrite_once(self, name: str, rewrite: Callable[[bytes], bytes]) -> None:
+        """Pass every record through `rewrite`, unless that has been done under this name, which an empty table gets."""
+
+        def work(file: sqlite3.Connection) -> None:
+            if file.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (name,)).fetchone() is None:
+                file.create_function("rewrite", 1, rewrite)
+                file.execute("UPDATE jobs SET record = rewrite(record) WHERE record != rewrite(record)")
+                file.execute(f"CREATE TABLE {name} (unused)")
+
+        self._transact(work, None)
+        self.flush_log()
+
     def flush_log(self) -> None:
         """Empty SQLite's write-ahead log, which still has the records of removed jobs."""
         self._transact(lambda file: file.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone(), None)
@@ -178,7 +190,7 @@ class EndedJobs:
             raise sqlite3.DatabaseError(later_version(version, VERSION))
         file.execute("PRAGMA journal_mode = WAL")  # In WAL mode, a write does not need a sync.
         file.execute("PRAGMA synchronous = NORMAL")
-        file.execute("PRAGMA secure_delete = ON")  # A removed record may have had credentials in its variables.
+        file.execute("PRAGMA secure_delete = ON")  # Nothing stays of a removed job.
         file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         file.execute(_TABLE)
         if "row" not in [name for _, name, *_ in file.execute("PRAGMA table_info(jobs)")]:

@@ -283,6 +283,7 @@ class Journal:
         records: list[bytes],
         *,
         write: int = 0,
+        is_whole: bool = False,
         done: Callable[[], None] | None = None,
     ) -> None:
         """Replace the log with a snapshot, followed by `records`.
@@ -290,7 +291,7 @@ class Journal:
         `records` must contain everything that a journal with this snapshot and no earlier log needs. Without `write`,
         the snapshot and the records must be equivalent to the current journal. With `write`, they replace it as one
         write with that number, and later appends wait. `done` is called on the event loop once the old files are
-        removed.
+        removed. With `is_whole`, no file of an earlier snapshot is kept.
         """
         if write:
             assert write > self._last
@@ -298,7 +299,9 @@ class Journal:
             self._unsynced.append(_Unsynced(write, self._loop.time()))
         self._rotations += 1
         thread_job = _ThreadJob(
-            self._disk, lambda: self._segments.write_snapshot(snapshot_index, snapshot), self._snapshot_written
+            self._disk,
+            lambda: self._segments.write_snapshot(snapshot_index, snapshot, is_whole=is_whole),
+            self._snapshot_written,
         )
         self._push(_Rotation(snapshot_index, list(records), write, done, thread_job))
 

@@ -73,8 +73,8 @@ class Segments:
             if self._carried is None:
                 snapshots.remove_others(self._disk, self._folder, index, self._table)
 
-    def write_snapshot(self, index: int, state: SnapshotChunks) -> None:
-        known = self._table
+    def write_snapshot(self, index: int, state: SnapshotChunks, *, is_whole: bool = False) -> None:
+        known = None if is_whole else self._table
         table = snapshots.write(self._disk, self._folder, self._cluster, self._replica, index, state, known)
         self._written[index] = table
 

@@ -407,10 +407,14 @@ class Machine:
     # --- snapshots ---------------------------------------------------------------------------------
 
     @property
+    def can_be_saved(self) -> bool:
+        """Legacy: a snapshot cannot record that the following entries are in the format of release 0.1."""
+        return not self._is_release_0_1
+
+    @property
     def is_snapshot_due(self) -> bool:
         """Whether replaying the entries since the last snapshot would take long enough to justify a new one."""
-        # Legacy: a snapshot cannot record that the following entries are in the format of release 0.1.
-        return not self._is_release_0_1 and (
+        return self.can_be_saved and (
             self._log_bytes >= limits.SNAPSHOT_EVERY_BYTES
             or self._outcomes >= limits.SNAPSHOT_EVERY_OUTCOMES
             or self.world.ended_count - self._ended_count >= limits.SNAPSHOT_EVERY_JOBS

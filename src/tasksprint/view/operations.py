@@ -411,6 +411,7 @@ class JobSpec(Struct, array_like=True, frozen=True, gc=False):
     serves: str = ""  # The id of the job for which this job prepares clients, or "" (see view/jobs/companions.py).
     is_guest: bool = False  # Whether the submitter is a guest (see view/guests.py). The coordinator sets this.
     belongs_to: str = ""  # The id of the job, not yet submitted, whose input files this job copies, or "".
+    sends_variables: bool = False  # Whether the arguments of its tasks have values of variables.
 
 
 # --- operations ------------------------------------------------------------------------------------

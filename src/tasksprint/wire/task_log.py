@@ -10,6 +10,8 @@ from msgspec import Raw, Struct
 
 # The maximum size of an input value in the task log. `tasksprint replay` recomputes larger values.
 VALUE_BYTES = 1 << 10
+# The start of the arguments of a task that holds the values of an Executor's variables. Those are not logged.
+SECRET_ARGUMENTS = b'{"is_secret":true,'
 
 
 class JobLine(Struct, frozen=True):

@@ -100,6 +100,8 @@ class Calls(Node):
         is_nested: bool = False,
         nested_slots: int = 0,
         data: str = "",
+        is_secret: bool = False,
+        secrets: tuple[int, ...] = (),
         modules: int = 0,
         preparation: dict[str, Any] | None = None,
         authkey: str = "",
@@ -138,6 +140,8 @@ class Calls(Node):
             is_nested: Whether the task runs a group of nested calls, with the `arguments` of `nested_calls.run_group`.
             nested_slots: How many nested calls the cluster can run at once, or 0 if they must run in this process.
             data: If set, the task runs no call and only returns this blob.
+            is_secret: Whether `data` has values of variables, which the client's task log leaves out.
+            secrets: Those of `given_by` that have such values. A replay passes others.
             short_s: If the call returns within this time, the result includes its duration as "took_s". The result of a
                 longer call stays the same from run to run.
             journal: If set, the task runs a range with this journal, and `arguments` holds the items; see `ranges`.

@@ -197,7 +197,7 @@ def test_the_same_command_with_the_same_data_directory_resumes_the_job(tmp_path:
     assert "resuming job" in done.stderr
     assert (tmp_path / "steps-out" / "begun.txt").read_text() == "abb", "the finished step must not run again"
     replay = [*TASKSPRINT, "replay", "last", "1", "--data-dir", "data"]
-    done = subprocess.run(replay, cwd=tmp_path, capture_output=True, timeout=200, text=True)
+    done = subprocess.run(replay, cwd=tmp_path, env=environment, capture_output=True, timeout=200, text=True)
     assert (done.returncode, (tmp_path / "begun").read_text()) == (0, "abba"), "the replay must get the job's variable"
 
 

@@ -246,10 +246,10 @@ def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
 
-    as_owner("submit", "keyed.py", "--env", "KEY=top=secret", "--name", "keyed", "--output", "keyed")
+    gate = cluster.folder / "keyed-gate"
+    as_owner("submit", "keyed.py", f"gate={gate}", "--env", "KEY=top=secret", "--name", "keyed", "--detach")
     job = json.loads(as_owner("status", "keyed", "--json"))["job"]
     assert job["node"][:2] == job["scheduler"][:2] == ["env", "KEY=top=secret"]
-    assert "the same result as in the original run" in as_owner("replay", "keyed", "1")
 
     async def seen_by(home):
         """Return the coordinator's own answer, and the dashboard's."""
@@ -259,7 +259,12 @@ def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
             with contextlib.closing(ClusterWatcher(connection)) as watcher:
                 return await connection.query(queries.JobStatus(job["job"])), await watcher.job(job["job"])
 
+    others = cluster.command("status", "keyed", "--json")
+    shown = [asyncio.run(seen_by(viewer))[0], asyncio.run(seen_by(owner))[1], others]
+    gate.touch()
+    as_owner("fetch", "keyed", "--output", "keyed")
+    owner["KEY"] = "top=secret"
+    assert "the same result as in the original run" in as_owner("replay", "keyed", "1")
     log = cluster.folder / "client" / "logs" / job["job"] / "log.tasks"  # The replay has made the client write it.
-    shown = [asyncio.run(seen_by(viewer))[0], asyncio.run(seen_by(owner))[1], log.read_text()]
-    for text in map(str, [*shown, cluster.command("status", "keyed", "--json")]):
+    for text in map(str, [*shown, log.read_text(), as_owner("status", "keyed", "--json")]):
         assert "KEY=(hidden)" in text and "top=secret" not in text

@@ -89,7 +89,7 @@ def test_an_old_release_stops_under_new_rules(cluster: CoreHarness, has_snapshot
     assert run_and_check(cluster).machine.rules == NEXT
     late = next(id for id in (1, 2, 3) if id != cluster.leader().id)
     if has_snapshot:
-        cluster.cores[late]._compaction.restart()
+        cluster.cores[late].compaction.restart()
         cluster.later(100)
         with pytest.raises(Exception, match=f"version {NEXT} of its rules, .* up to version {CURRENT}: install"):
             install(cluster, late, OLD)

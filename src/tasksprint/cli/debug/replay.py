@@ -91,6 +91,7 @@ def with_jobs(
 @source_options
 def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -> int:
     """Run one task of a job again on this machine, with its original inputs, seed and program."""
+    from tasksprint.pickling.secret_variables import replay_notice
     from tasksprint.replay import debugger
     from tasksprint.replay.task_replay import TaskReplayer
 
@@ -99,7 +100,7 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
 
     async def work(connection: Any, jobs: list[Any]) -> None:
         if names := jobs[0].hidden_variables:
-            click.echo(f"tasksprint: the job's values of {', '.join(names)} are unknown, so yours are used", err=True)
+            click.echo(f"tasksprint: {replay_notice(names, os.environ)}", err=True)
             jobs[0].take_variables(os.environ)
         replayer = TaskReplayer(jobs[0], folder, connection, lambda text: click.echo(text, err=True, nl=False))
         try:

@@ -28,7 +28,7 @@ from tasksprint.client.task_inputs import STEP_INPUTS
 from tasksprint.view.client_changes import Assign, JobInfo, Removal
 from tasksprint.view.vocabulary import call_label
 from tasksprint.wire.call_reports import CallReport
-from tasksprint.wire.task_log import VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
+from tasksprint.wire.task_log import SECRET_ARGUMENTS, VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
 from tasksprint.wire.task_times import DONE, FAILED, STOPPED, now_record
 
 PRINTED = "log"
@@ -143,6 +143,7 @@ def _line(run: Run, digest: str, error: str, details: RunDetails = NO_DETAILS, w
     """Encode one line of the task log. If given, `written` is the already encoded list of inputs."""
     assign = run.assign
     args = assign.args.replace(b"\n", b" ") if b"\n" in assign.args else assign.args or b"null"
+    args = b"null" if args.startswith(SECRET_ARGUMENTS) else args
     inputs: Any = list(map(_input, run.inputs)) if written is None else written
     end = digest, error, details.peak_bytes, details.raised
     return encode(TaskLine(assign.task, assign.attempt, assign.name, assign.seed, Raw(args), inputs, *end))

@@ -150,7 +150,7 @@ class Coordinator:
         self._reads = PendingReads()
         self.output = SchedulerOutput()
         self._outbox = Outbox()
-        self._compaction = Compaction(self.machine.index)
+        self.compaction = Compaction(self.machine)
         # Entries that are decided but not yet applied, as (index, data).
         self._unapplied: deque[tuple[int, bytes]] = deque()
         self._apply_at = 0
@@ -207,7 +207,7 @@ class Coordinator:
             wake = min(wake, self._pending.since_ms + limits.GATHER_MS)
         if self._unapplied:
             wake = min(wake, self._apply_at + limits.FOLLOW_WAIT_MS)
-        return min(wake, self.now_ms) if self._compaction.in_progress else wake
+        return min(wake, self.now_ms) if self.compaction.in_progress else wake
 
     def link_closed(self, link: int, *, hung_up: bool = True, was_reset: bool = False) -> None:
         """Drop the requests of a closed connection.
@@ -347,11 +347,6 @@ class Coordinator:
         wire.ReportScaling: _report_scaling,
     }
 
-    @property
-    def compacted(self) -> int:
-        """The index up to which the log has been compacted, unless that failed. It soon passes every removal."""
-        return self._compaction.covered
-
     def status(self) -> dict[str, object]:
         """Return this coordinator's own status, for `tasksprint status`."""
         return {
@@ -469,7 +464,7 @@ class Coordinator:
         self.output.replace_machine(self.machine)
         for end in broken_sessions(self.machine, data) if self.leading else ():
             self._offer(end)
-        self._compaction.restart()
+        self.compaction.restart()
 
     def _react(self, changed: Changed) -> None:
         """Pass the changes from newly applied entries on to the schedulers and the waiting requests."""
@@ -481,6 +476,7 @@ class Coordinator:
         if changed.handed_over == self.replica.ballot:
             self.replica.resign(self.now_ms)
         self.divergence.follow(changed)
+        self.compaction.erase(changed.erased, self.machine.index)
         for job in dict.fromkeys(job for job, _ in changed.decided):
             self.schedulers.decided(job)
             if self.leading:
@@ -524,7 +520,7 @@ class Coordinator:
             # All urgent effects have been returned, so there is time to update the state digest and to work on a
             # snapshot.
             self.machine.seal()
-            self._effects += self._compaction.advance(self.replica, self.machine)
+            self._effects += self.compaction.advance(self.replica, self.machine, self.now_ms)
             return False
         return True
 
@@ -542,7 +538,7 @@ class Coordinator:
         if (out := self.replica.take()) is not NOTHING:
             self._handle_paxos_output(out)
         self._collect_effects()
-        self._compaction.check_due(self.machine)
+        self.compaction.check_due(self.machine, self.now_ms)
         return bool(out.role_changed or self.schedulers.operations or (out.committed and self._pending.waiting))
 
     def _handle_paxos_output(self, out: Output) -> None:
@@ -577,7 +573,7 @@ class Coordinator:
         self._pending.proposed.clear()
         self.schedulers.replace_machine(self.machine)
         self.output.replace_machine(self.machine)
-        self._compaction.installed(index)
+        self.compaction.installed(self.machine)
 
     def _answer(self, link: int, message: wire.Request, error: str = "", data: bytes = b"") -> None:
         self._send(link, wire.Answer(message.request, error, data))

@@ -51,6 +51,8 @@ class Rotate(CoordinatorEffect, frozen=True, gc=False):
     index: int
     snapshot: SnapshotChunks
     records: list[bytes]
+    erases: bool = False  # Whether the older segments have data that must leave the disk (see compaction.py).
+    is_whole: bool = False  # Whether the older snapshot files may have such data too, so that none may be reused.
 
 
 class SendPeer(CoordinatorEffect, frozen=True, gc=False):

@@ -47,7 +47,7 @@ _decode_files = msgspec.msgpack.Decoder(Files).decode
 
 def keep(machine: Machine, job: JobState) -> KeepJob:
     """Return the effect that archives an ended job."""
-    status = {**machine.status_job(job), "running": []}
+    status = {**hidden_in_status(machine.status_job(job)), "running": []}
     ended = EndedJob(update_of(machine, 0, job, 0, 0), status, why_job(machine, job, Progress()), list(files_of(job)))
     row = json.dumps(row_of(status)).encode()
     return KeepJob(job.job_id, job.number, _encode(ended), row)
@@ -72,9 +72,14 @@ def outputs_of(ended: EndedJob, first: int, holders: list[tuple[str, str]]) -> l
     return [Output(task, key, 0, holders, file=name) for (task, key), name in islice(rows, offset, None)]
 
 
-def status_of(data: bytes) -> dict[str, object]:
-    """Return the job's status from its archived record."""
-    return _decode(data).status
+def without_values(data: bytes) -> bytes:
+    """Legacy: return a record of a release up to 0.7 without the values of the job's variables."""
+    try:
+        ended = _decode(data)
+    except msgspec.DecodeError:  # The query that needs a damaged record reports it.
+        return data
+    status = hidden_in_status(ended.status)
+    return data if status == ended.status else _encode(replace(ended, status=status))
 
 
 def row_of(status: dict[str, object]) -> dict[str, object]:
@@ -109,6 +114,5 @@ def answer(machine: Machine, data: bytes, question: StatusRequest | WatchJob) ->
         unknown = max(update.published_count - question.published, 0)
         published = update.published[-unknown:] if unknown else []
         return replace(update, request=question.request, outputs=outputs, published=published, keepers=names)
-    status = hidden_in_status(ended.status) if question.is_viewer else ended.status
-    result = status if isinstance(question.query, queries.JobStatus) else ended.why
+    result = ended.status if isinstance(question.query, queries.JobStatus) else ended.why
     return Answer(question.request, "", json.dumps(result).encode())

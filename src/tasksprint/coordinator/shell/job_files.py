@@ -15,8 +15,9 @@ from pathlib import Path
 
 from tasksprint.basics.names import folder_name
 from tasksprint.coordinator.core.effects import ForgetJobs, KeepJob
+from tasksprint.coordinator.requests.ended_jobs import without_values
 from tasksprint.limits import JOB_LOG_BYTES, PROGRAM_CHUNK_BYTES
-from tasksprint.storage import StorageError
+from tasksprint.storage import StorageError, ended_jobs
 from tasksprint.storage.ended_jobs import EndedJobs
 from tasksprint.storage.programs import unpack_program
 
@@ -170,6 +171,11 @@ class JobFiles:
             return self._ended.usage()
 
         self._submit(work, done)
+
+    def upgrade_archive(self) -> None:
+        """Legacy: erase the values of variables that releases up to 0.7 have archived."""
+        if (self._folder / ended_jobs.NAME).exists():
+            self._submit(lambda: self._ended.rewrite_once("hides_variables", without_values), lambda _: None)
 
     def move_archive(self, done: Callable[[None], None]) -> None:
         """Keep the archive under another name, because its jobs belong to a history that the cluster does not share."""

@@ -40,14 +40,14 @@ from tasksprint.coordinator.shell.relays import Relays
 from tasksprint.coordinator.shell.scheduler_start_queue import SchedulerStartQueue
 from tasksprint.coordinator.shell.token_join import TokenJoin
 from tasksprint.paxos import AnyRecord
-from tasksprint.paxos.messages import Resigned
+from tasksprint.paxos.messages import Appended, Resigned, Snapshotted
 from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.scheduler_process import SchedulerProcess
 from tasksprint.sdk import inheritance
 from tasksprint.storage import Disk, ForeignData, Journal, check_place
 from tasksprint.storage.errors import is_out_of_space
 from tasksprint.transport import EffectLoop, Handlers, Identity, Link, Server, parse_address
-from tasksprint.view.jobs import removals
+from tasksprint.view.jobs import erasure
 from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries, scheduler_protocol
@@ -55,6 +55,8 @@ from tasksprint.wire import queries, scheduler_protocol
 _logger = logging.getLogger(__name__)
 CHECK_INTERVAL_S = 1  # The interval of the periodic check of disk space and of the coordinators' addresses.
 COMPACTION_POLL_S = 0.02
+ERASURE_WAIT_S = 1.5  # A daemon has two seconds to close.
+NEWS_MS = 2 * limits.HEARTBEAT_MS + limits.FOLLOW_WAIT_MS  # Followers apply a decided entry within this time.
 MANY_DECISIONS = 100  # Reading a scheduler's message with this many decisions takes a millisecond or two.
 _records = msgspec.msgpack.Decoder(AnyRecord)
 
@@ -96,6 +98,12 @@ def open_journal(config: Config, disk: Disk | None) -> Journal:
     owner = config.id if config.owner < 0 else config.owner
     has_peers = len(config.members.table) > 1
     return Journal.open(config.folder, cluster=config.cluster, replica=owner, disk=disk, has_peers=has_peers)
+
+
+def _precede_a_snapshot(records: list[AnyRecord]) -> bool:
+    """Return whether a journal has entries from before its snapshot, as it has after one from the leader."""
+    kinds = list(map(type, records))
+    return Appended in kinds and Snapshotted in kinds[kinds.index(Appended) :]
 
 
 class CoordinatorServer:
@@ -211,6 +219,8 @@ class CoordinatorServer:
             )  # fmt: skip
         except UnknownRules as error:
             raise ForeignData(str(error)) from None
+        if _precede_a_snapshot(records):
+            self.core.compaction.erase_all()
         self.journal.records = []
         self.journal.start(self.loop, self._durable, self._disk_failed)
         where = {"address": self.config.address, "entries": self.core.replica.length}
@@ -218,10 +228,13 @@ class CoordinatorServer:
         self.turns.begin(self.core)
         self.loop.call_later(limits.WAIT_WARNING_MS / 1_000, self._log_rejoin_status)
         self.loop.call_later(CHECK_INTERVAL_S, self._periodic_check)
+        self._files.upgrade_archive()
         self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, self._ended_jobs.expire)
         self.ready.set_result(None)
 
     async def close(self) -> None:
+        if self.ready.done() and self.exit_code == exit_codes.STOPPED:
+            await self._finish_erasure()
         self.turns.close()
         for scheduler in list(self._schedulers.values()):
             scheduler.kill()
@@ -231,6 +244,20 @@ class CoordinatorServer:
         self._files.close()
         self.journal.close()
         self.processes.close()
+
+    async def _finish_erasure(self) -> None:
+        """Wait briefly for a snapshot that erases something, since a local cluster stops as soon as its job ends."""
+        end_s = self.loop.time() + ERASURE_WAIT_S
+        if len(self.core.replica.voters) > 1 and erasure.may_be_ending(self.core.machine.world, NEWS_MS):
+            await asyncio.sleep(NEWS_MS / 1_000)
+        while (self.core.compaction.must_erase or self.journal.rotating) and self.loop.time() < end_s:
+            self._hurry_erasure()
+            await asyncio.sleep(COMPACTION_POLL_S)
+
+    def _hurry_erasure(self) -> None:
+        self.core.compaction.hurry()
+        self.core.advance(self.now_ms())
+        self._soon()
 
     def _end(self, reason: str, exit_code: int = exit_codes.FAILED) -> None:
         if not self.ended.done():
@@ -279,10 +306,10 @@ class CoordinatorServer:
         self._append_writes()
         if effect.write:
             self.journal.append(effect.write, effect.records, snapshot=(effect.index, effect.snapshot))
-        # Skip this snapshot if the previous one is still being stored. The journal then keeps growing until the next
-        # snapshot.
-        elif not self.journal.rotating:
-            self.journal.rotate(effect.index, effect.snapshot, effect.records)
+        elif self.journal.rotating:  # The journal keeps growing until the next snapshot.
+            self.core.compaction.skipped(effect)
+        else:
+            self.journal.rotate(effect.index, effect.snapshot, effect.records, is_whole=effect.is_whole)
 
     def _durable(self, write: int) -> None:
         self.core.written(write, self.now_ms())
@@ -452,7 +479,7 @@ class CoordinatorServer:
             if isinstance(message, wire.SchedulerLog):
                 self._ended_jobs.read_log(link, message)
             elif isinstance(message, wire.GetBackup):
-                self._send_backup(link, message, removals.last(self.core.machine.world).index)
+                self._send_backup(link, message, self.core.compaction.erase_index)
             elif isinstance(message, wire.StatusRequest) and isinstance(query := message.query, queries.RecentActivity):
                 data = self._recent.to_json(query.job_id)
                 link.send(wire.encode(wire.Answer(message.request, "", data)))
@@ -462,12 +489,13 @@ class CoordinatorServer:
                 self.core.message(link.data, message, now_ms)
         self.turns.now()
 
-    def _send_backup(self, link: Link, message: wire.GetBackup, removed: int) -> None:
-        """Send a chunk of a backup. A new one waits until the jobs removed up to entry `removed` have left the log."""
+    def _send_backup(self, link: Link, message: wire.GetBackup, erased: int) -> None:
+        """Send a chunk of a backup. A new one waits until what the entries up to `erased` dropped has left the log."""
         if link.data not in self._links:
             return
-        if not message.offset and self.core.compacted < removed:
-            self.loop.call_later(COMPACTION_POLL_S, self._send_backup, link, message, removed)
+        if not message.offset and self.core.compaction.covered < erased:
+            self._hurry_erasure()
+            self.loop.call_later(COMPACTION_POLL_S, self._send_backup, link, message, erased)
         else:
             link.send(wire.encode(self._backups.answer(self.core, link.data, message)))
 

@@ -23,7 +23,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.executor.seeds import ScriptSeeds
-from tasksprint.pickling import bytecode
+from tasksprint.pickling import bytecode, secret_variables
 from tasksprint.pickling.by_value import Call
 from tasksprint.pickling.call_inputs import result as uploaded
 from tasksprint.programs.site_variables import ScriptVariables
@@ -58,7 +58,7 @@ class ContextOwner(pickles.Owner, Protocol):
     variables: ScriptVariables | None  # It is set if the script has started the cluster.
     is_named: bool
 
-    def log(self, pickled: Pickled) -> Shared: ...
+    def log(self, pickled: Pickled, *, is_secret: bool = False) -> Shared: ...
 
     def write(self, pickled: Pickled) -> str: ...
 
@@ -132,7 +132,7 @@ class Contexts:
         self.caller = secrets.token_hex(8)
         self._setup: Setup | None = None
         self._of_packages: dict[int, Shared] = {}  # The uploads that the requirements need.
-        self._hidden: dict[int, Shared] = {}  # The uploads of `_hide`.
+        self._hidden: dict[int, Shared] = {}  # The data of `_secret` and `_hide`.
         self._local: tuple[list[str], bytes] = [], b""  # On a local cluster, `sys.path` and the key for managers.
         self._uploads: dict[bytes, list[Shared]] = {}  # The chunks of each archive or snapshot, by its checksum.
         # Every context that was sent. Their uploaded data must stay alive, because the cluster may have to rerun a
@@ -181,7 +181,7 @@ class Contexts:
         changed = self._first_environment.items() ^ os.environ.items() if is_local else ()
         return Setup(
             caller=self.caller,
-            environment={name: os.getenv(name) for name, _ in changed} | preparation.environment,
+            environment=self._secret({name: os.getenv(name) for name, _ in changed} | preparation.environment),
             requirements=(),
             initializer=self.initializer and (self.initializer[0].blob, self.initializer[1].blob),
             main=main_module.attributes(),
@@ -204,14 +204,23 @@ class Contexts:
         assigned, unsent = variables.of_script(given)
         assigned |= {name: now for name, (_, now) in changes.items() if name not in bound}
         if assigned or unsent:
-            # The calls of a named Executor must survive the loss of an upload while the script is not there.
-            is_logged = not assigned or (self._owner.is_named and not inherited)
-            yield worker_variables.__name__, "apply", (assigned if is_logged else self._hide(assigned), unsent), {}
+            yield worker_variables.__name__, "apply", (self._secret(assigned), unsent), {}
+
+    def _secret(self, values: Mapping[str, str | None]) -> Any:
+        """Send the values of variables apart from the context, and return what is unpickled as them."""
+        owner = self._owner
+        if owner.is_temporary or not any(values.values()):
+            return values
+        pickled = plain(secret_variables.salted(values))
+        # The calls of a named Executor must survive the loss of an upload while the script is not there.
+        is_logged = owner.is_named and len(pickled.data) <= LOGGED_PART_BYTES
+        shared = owner.log(pickled, is_secret=True) if is_logged else owner.give(pickled)
+        shared.is_secret, self._hidden[shared.number] = True, shared
+        return Call(secret_variables.load, shared.number, list(values))
 
     def _hide(self, value: Any) -> int:
         """Upload a value that may be secret, and return the number of the upload, whose first item it is."""
-        # The log gets only the digest of an upload. The salt keeps a short secret from being guessed from that.
-        upload = self._owner.give(plain((value, secrets.token_bytes())))
+        upload = self._owner.give(plain(secret_variables.salted(value)))
         self._hidden[upload.number] = upload
         return upload.number
 

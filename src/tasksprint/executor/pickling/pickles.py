@@ -120,6 +120,7 @@ class Shared:
         self.given, self.modules, self.names = pickled.given, pickled.modules, pickled.names
         self.maps_files = pickled.maps_files
         self.is_private = False  # Whether each call gets its own writable copy.
+        self.is_secret = False  # Whether it has values of variables (`pickling.secret_variables`).
         self.digests: dict[Any, str] = {}  # For cache keys: that of the contents in each `Form` that has been needed.
         self.task = 0  # The task whose result holds the data.
 

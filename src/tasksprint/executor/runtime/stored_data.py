@@ -20,6 +20,7 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.pickling import blobs
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.large_uploads import LargeUploads
+from tasksprint.view.operations import StartTask
 
 if TYPE_CHECKING:
     from tasksprint.executor.pickling.primitives import Lender
@@ -49,8 +50,8 @@ class StoredData:
         self._is_release_posted = False
         # The session's thread:
         self._spare_uploads = SpareUploads()
-        # For the task of each logged datum: its text, or else the task of the copy that `task_without_slot` has made.
-        self._logged: dict[int, str | int] = {}
+        # For the task of each logged datum: its start, or else the task of the copy that `task_without_slot` has made.
+        self._logged: dict[int, StartTask | int] = {}
 
     # --- Any thread ---
 
@@ -88,9 +89,10 @@ class StoredData:
         self._job.thread.post(self._start_upload, shared, marks, bar)
         return shared
 
-    def log(self, pickled: Pickled) -> Shared:
+    def log(self, pickled: Pickled, *, is_secret: bool = False) -> Shared:
         """Send data through the replicated log, so that the cluster can recover it without the caller."""
         shared = self._new_data(pickled)
+        shared.is_secret = is_secret
         self._job.thread.post(self._log, shared, pickled.blob)
         return shared
 
@@ -149,15 +151,15 @@ class StoredData:
         An actor needs such data to recover, while calls that wait for the actor may occupy all slots.
         """
         found, calls = self._logged.get(task, task), self._job.calls
-        if isinstance(found, str):
-            calls.start(copy := replace(task_builder.data_task(calls.next_task, found), cores=0))
+        if isinstance(found, StartTask):
+            calls.start(copy := replace(found, task=calls.next_task, cores=0))
             found = self._logged[task] = copy.task
         return found
 
     def _log(self, shared: Shared, blob: str) -> None:
         shared.task = self._job.calls.next_task
-        self._logged[shared.task] = blob
-        self._job.calls.start(task_builder.data_task(shared.task, blob))
+        self._logged[shared.task] = start = task_builder.data_task(shared.task, blob, is_secret=shared.is_secret)
+        self._job.calls.start(start)
 
     def _start_upload(self, shared: Shared, marks: Sequence[int] = (), bar: ProgressLine | None = None) -> None:
         async def put() -> None:

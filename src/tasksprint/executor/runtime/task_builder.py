@@ -47,6 +47,7 @@ def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: s
         "script": request.table.blob,
         "python": PYTHON,
         "given_by": list(prerequisites),
+        "secrets": [number for number, each in inputs.items() if getattr(each, "is_secret", False)],
         "inline": {number: each.inline() for number, each in inputs.items() if not each.task},
         "gate": gate,
         "retries": options["retries"],
@@ -135,6 +136,7 @@ def journals_task(task: int, client: str, wanted: Mapping[str, bool]) -> StartTa
     return StartTask(task, JOURNALS, arguments, keys=["value"], retries=0, cores=0, labels=[client])
 
 
-def data_task(task: int, blob: str) -> StartTask:
+def data_task(task: int, blob: str, *, is_secret: bool = False) -> StartTask:
     """Return a task whose result is `blob`. The blob is stored in the log, so it is recoverable without the caller."""
-    return StartTask(task, MODULES, msgspec.json.encode({"data": blob}), retries=limits.RETRIES_MAX)
+    arguments = {"is_secret": True, "data": blob} if is_secret else {"data": blob}  # See `task_log.SECRET_ARGUMENTS`.
+    return StartTask(task, MODULES, msgspec.json.encode(arguments), retries=limits.RETRIES_MAX)

@@ -10,7 +10,7 @@ from bisect import bisect_right
 from msgspec.structs import replace
 
 from tasksprint.legacy.view import homes_0_7
-from tasksprint.view.jobs import errands
+from tasksprint.view.jobs import erasure, errands
 from tasksprint.view.operations import Done, Failed, JobSpec
 from tasksprint.view.placement import backoff, placement
 from tasksprint.view.placement.task_queues import first_of
@@ -33,6 +33,13 @@ def convert(state: ClusterState, before: Rules) -> None:
         homes_0_7.find(state)
         for job in state.jobs.values():  # Their clients have withheld their declines so far.
             attempts.send_job_info(state, job)
+    if not before.forgets_variables and state.rules.forgets_variables and state.next_job > 1:
+        for job in state.jobs.values():
+            if job.number in state.ended:
+                erasure.forget_variables(state, job)
+            elif job.spec.caller:  # Earlier releases have put `environment=` into the calls.
+                job.spec = replace(job.spec, sends_variables=True)
+        state.changed.erased.append(erasure.ANY_JOB)  # The log may have jobs that the state has forgotten.
 
 
 # --- version 1 --------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from tasksprint.selftest.checkers.cluster_time import ClusterTimeChecker
 from tasksprint.selftest.checkers.deaths import ClientTimeoutChecker
 from tasksprint.selftest.checkers.decisions import DecisionChecker
 from tasksprint.selftest.checkers.digests import DigestChecker
+from tasksprint.selftest.checkers.erasure import ErasureChecker
 from tasksprint.selftest.checkers.kills import KillChecker
 from tasksprint.selftest.checkers.leader_log import LeaderLogChecker
 from tasksprint.selftest.checkers.leaders import LeaderChecker
@@ -37,5 +38,5 @@ def cluster_checkers() -> list[Checker]:
         LeaderLogChecker(), IndexOrderChecker(), DigestChecker(), BoundsChecker(), SyncChecker(), ClusterTimeChecker(),
         ClientTimeoutChecker(), SideEffectChecker(), AttemptChecker(), DecisionChecker(), SessionChecker(),
         KillChecker(), DivergenceChecker(), StateChecker(), DiscardChecker(), LeftoverChecker(), ProgressChecker(),
-        ExplanationChecker(), SlowLeaderChecker(), LimitChecker(), StalledClientChecker(),
+        ExplanationChecker(), SlowLeaderChecker(), LimitChecker(), StalledClientChecker(), ErasureChecker(),
     ]  # fmt: skip

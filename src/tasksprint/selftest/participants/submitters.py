@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from tasksprint.selftest.checkers.erasure import with_variable
 from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, JobAnswer, text, undisturbed
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.participants.coordinators import NAME, SECRET
@@ -56,7 +57,8 @@ class JobPlan:
         cls, script: str, args: Any, seed: int, job_id: str, cancel_us: int = 0, program: bytes = b""
     ) -> JobPlan:
         hash = hashlib.sha256(program).hexdigest() if program else ""
-        spec = JobSpec(script, [script], ["node"], text(args), seed, hash)
+        scheduler = [script] if seed % 3 else with_variable([script], job_id)
+        spec = JobSpec(script, scheduler, ["node"], text(args), seed, hash)
         expected = undisturbed(script, args, seed) if ALL_SCRIPTS[script].repeatable else None
         return cls(spec, job_id, expected, cancel_us, program)
 

@@ -4,6 +4,7 @@ import errno
 from collections.abc import Callable
 
 from tasksprint.client.data.integrity import IntegrityChecker
+from tasksprint.coordinator.core.compaction import Compaction
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.core.divergence import Divergence
 from tasksprint.coordinator.core.effects import Rotate
@@ -13,6 +14,7 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.storage import Journal, recovery, snapshots
 from tasksprint.storage.blocks import Chain
+from tasksprint.storage.segments import Segments
 
 
 @plant("disks forget")
@@ -32,6 +34,22 @@ def install_forgets_promise(patch: Patch) -> None:
             return
         self._append_writes()
         self.journal.rotate(effect.index, effect.snapshot, effect.records[:1], write=effect.write)
+
+
+@plant()
+def variables_not_erased(patch: Patch) -> None:
+    """The end of a job starts no snapshot, so the journal keeps its variables."""
+    patch.set(Compaction, "erase", lambda self, jobs, index: None)
+
+
+@plant("snapshots")
+def old_snapshot_reused(patch: Patch) -> None:
+    """The snapshot after the end of a job reuses a file that has the job's variables."""
+    patch.set(snapshots, "SMALL_BYTES", 0)
+
+    @patch.around(Segments, "write_snapshot")
+    def write_snapshot(old: Callable[..., None], self: Segments, *arguments: object, is_whole: bool = False) -> None:
+        old(self, *arguments)
 
 
 @plant()

@@ -18,6 +18,7 @@ from tasksprint.selftest import plant_registry
 from tasksprint.selftest.checkers.all_of_clusters import cluster_checkers
 from tasksprint.selftest.checkers.announcements import AnnouncementChecker
 from tasksprint.selftest.checkers.digests import DigestChecker
+from tasksprint.selftest.checkers.erasure import unerased
 from tasksprint.selftest.checkers.guests import GuestChecker
 from tasksprint.selftest.checkers.idle_slots import IdleSlotChecker
 from tasksprint.selftest.checkers.leftovers import leftovers
@@ -241,7 +242,7 @@ class CheckedCluster(SimulatedCluster):
         )
         is_right = lambda: self.disk_faults.is_settled(self.truth.voters)  # noqa: E731
         self._until(is_right, self.converge_us, "a coordinator with corrupted memory is still running")
-        self._wait(lambda: not leftovers(self), CLEANUP_US)
+        self._wait(lambda: not (leftovers(self) or unerased(self)), CLEANUP_US)
         for submitter in self.submitters:
             submitter.verify()
         self.poison_operations.verify(self.submitters)

@@ -25,7 +25,7 @@ from tasksprint.limits import (
 from tasksprint.view.actors import hosts
 from tasksprint.view.client_changes import JobEnded
 from tasksprint.view.clients import draining
-from tasksprint.view.jobs import companions, events, removals
+from tasksprint.view.jobs import companions, erasure, events, removals
 from tasksprint.view.jobs import retained_outputs as kept
 from tasksprint.view.operations import (
     Finish,
@@ -468,6 +468,8 @@ def ended(state: ClusterState, job: JobState) -> None:
     for key in [key for key in state.urgent if key[0] == job.number]:
         del state.urgent[key]
     state.capacity.drop_special()
+    if state.rules.forgets_variables:
+        erasure.forget_variables(state, job)
     state.ended[job.number] = None
     state.ended_count += 1
     state.changed.over.append(job)
@@ -521,6 +523,7 @@ def remove(state: ClusterState, operation: RemoveJob) -> None:
     state.changed.removed.append((operation.job_id, operation.user))
     if state.rules.lists_removals and operation.job_id not in state.numbers:
         removals.record(state, operation.job_id, operation.user)
+        state.changed.erased.append(operation.job)
         if job is not None:
             _leave_no_trace(state, job)
 

@@ -79,6 +79,8 @@ class Changed(Struct):
     over: list[JobState] = []
     # (job id, requesting user) of each job that was removed.
     removed: list[tuple[str, str]] = []
+    # The jobs whose data must now leave the disks too (see view/jobs/erasure.py). 0 stands for any job.
+    erased: list[int] = []
     restarted: list[int] = []
     lines: list[tuple[int, str]] = []  # (job, line) of each line to add to a job's log.
     # The text that the schedulers of running jobs have printed on the leader.
