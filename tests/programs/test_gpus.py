@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tasksprint.programs import gpus
+from tasksprint.programs.inherited import clean_environment
 
 THREE = "GPU 0: A100 (UUID: GPU-aa11)\nGPU 1: A100 (UUID: GPU-aa22)\nGPU 2: A100 (UUID: GPU-bb33)"
 PARTITIONED = """GPU 0: A100 (UUID: GPU-aa11)
@@ -78,3 +79,21 @@ def test_a_slurm_job_without_the_variable_has_only_its_own_gpus(
     if allocated:
         with pytest.raises(gpus.TooFewGpus, match="Slurm has allocated only"):
             gpus.devices(4)
+
+
+@pytest.mark.parametrize(
+    ("variables", "order"),
+    [
+        ({}, "PCI_BUS_ID"), ({gpus.ORDER: "FASTEST_FIRST"}, "PCI_BUS_ID"), ({gpus.VARIABLE: "1"}, None),
+        ({gpus.VARIABLE: "1", gpus.ORDER: "FASTEST_FIRST"}, "FASTEST_FIRST"),
+        ({gpus.VARIABLE: "1", "SLURM_CPUS_ON_NODE": "1", "SLURM_JOB_GPUS": "1,2"}, "PCI_BUS_ID"),
+    ],
+)  # fmt: skip
+def test_an_index_keeps_the_order_of_whoever_chose_it(
+    variables: dict[str, str], order: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv(gpus.ORDER, raising=False)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    assert clean_environment(gpus.visible(["1"])).get(gpus.ORDER) == order
+    assert not gpus.visible([])

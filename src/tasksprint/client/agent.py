@@ -209,7 +209,7 @@ class Agent:
         self.core.session.processor = config.processor
         if config.ends_s:
             self.core.session.ends_ms = self.now_ms() + int((config.ends_s - config.calendar()) * 1_000)
-        self.core.slots.gpus = len(config.gpus)
+        self.core.slots.gpus, self.core.slots.gpu_instances = len(config.gpus), gpus.instances_among(config.gpus)
         self.turns.begin(self.core)
 
     def leave(self) -> None:

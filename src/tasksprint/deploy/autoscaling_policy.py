@@ -359,5 +359,6 @@ def _capacity(offer: Need, need: Need) -> int:
     if need.memory and offer.memory:
         bounds.append(offer.memory // need.memory)
     if gpus := gpu_labels.wanted(need.labels):
-        bounds.append(gpu_labels.wanted(offer.labels) // gpus)
+        installed = gpu_labels.inventory(offer.labels)
+        bounds.append(installed.whole // gpus if gpus > 1 else installed.total)
     return min(bounds)

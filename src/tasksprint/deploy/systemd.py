@@ -19,7 +19,7 @@ from tasksprint.deploy.errors import DeployError
 MEMBER_OF = "TASKSPRINT_MEMBER_OF"  # The environment variable in a coordinator's unit that names its cluster.
 # The variables that are copied into the unit, because a service does not get the environment of a login. They decide
 # which programs, libraries and GPUs the daemon finds.
-INHERITED = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CUDA_VISIBLE_DEVICES")
+INHERITED = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER")
 SET_BY_SYSTEMD = ("HOME", "LANG", "LOGNAME", "SHELL", "USER")  # See systemd.exec(5).
 UNIT = """\
 [Unit]

@@ -2,19 +2,23 @@
 
 A GPU is identified by a name that CUDA_VISIBLE_DEVICES accepts: an index, `GPU-` with a UUID or the start of one, or
 `MIG-` with the UUID of an instance of a partitioned GPU.
+
+An index depends on CUDA_DEVICE_ORDER. By default CUDA counts the fastest GPU first, but nvidia-smi and Slurm follow the
+PCI bus: see https://slurm.schedmd.com/gres.html#GPU_Management.
 """
 
 import os
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from tasksprint.programs.slurm_allocation import allocation
-from tasksprint.sdk.inheritance import ASSIGNED_GPUS
+from tasksprint.sdk.inheritance import ASSIGNED_GPUS, GPU_VARIABLES
 
-VARIABLE = "CUDA_VISIBLE_DEVICES"
+VARIABLE, ORDER = GPU_VARIABLES
 NVIDIA_SMI_TIMEOUT_S = 10
 DEVICE_FILES = Path("/dev")
 
@@ -58,7 +62,20 @@ def visible(names: list[str]) -> dict[str, str]:
 
     If `names` is empty, no variable is set, and the node sees the same GPUs as its client.
     """
-    return {VARIABLE: ",".join(names), ASSIGNED_GPUS: "1"} if names else {}
+    if not names:
+        return {}
+    return {VARIABLE: ",".join(names), ASSIGNED_GPUS: "1"} | ({ORDER: "PCI_BUS_ID"} if _follows_bus() else {})
+
+
+def instances_among(names: Sequence[str]) -> frozenset[int]:
+    """Return the positions of the MIG instances. CUDA may show a process only one of those, whatever else it has."""
+    return frozenset(position for position, name in enumerate(names) if name.startswith("MIG-"))
+
+
+def _follows_bus() -> bool:
+    """Return whether our indexes come from nvidia-smi or Slurm. A user's own are in the order that the user has."""
+    value, allocated = os.environ.get(VARIABLE), allocation()
+    return value is None or (allocated is not None and {*value.split(",")} <= {*allocated.gpus})
 
 
 def _selected(value: str) -> list[str]:

@@ -18,7 +18,7 @@ MACHINE_VARIABLES = (
     # An administrator sets these where OpenBLAS misjudges the processor, and would crash or compute wrong results.
     "OPENBLAS_CORETYPE", "OPENBLAS_L2_SIZE",
     # Without these GPU variables, a program would use GPUs that are allocated to other users.
-    gpus.VARIABLE, "CUDA_DEVICE_ORDER", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
+    gpus.VARIABLE, gpus.ORDER, "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
     "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
     *slurm_allocation.VARIABLES,
 )  # fmt: skip

@@ -38,7 +38,8 @@ PRINTED = "TASKSPRINT_PRINTED_DESCRIPTOR"
 OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the program's job.
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"
-ASSIGNED_GPUS = "TASKSPRINT_ASSIGNED_GPUS"  # Set if the client has chosen the node's CUDA_VISIBLE_DEVICES.
+GPU_VARIABLES = ("CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER")  # Only together do these identify GPUs.
+ASSIGNED_GPUS = "TASKSPRINT_ASSIGNED_GPUS"  # Set if the client has chosen the node's `GPU_VARIABLES`.
 THREADS = (  # The environment variables that stop numerical libraries from starting one thread per core.
     "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",

@@ -128,6 +128,7 @@ class Rules:
     ends_errands: bool = _since(11)  # A named Executor's internal task for one client fails once that is gone.
     migrates_cache_entries: bool = _since(11)  # A cached call takes over the entry of one of its earlier keys.
     forgets_variables: bool = _since(11)  # An ended job keeps only the names of its variables.
+    counts_gpu_instances: bool = _since(11)  # A client has as many GPUs as its inventory says, with MIG instances.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

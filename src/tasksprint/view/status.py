@@ -15,7 +15,7 @@ from tasksprint.view.jobs.decisions import cannot_run, is_idle
 from tasksprint.view.jobs.fingerprint import fingerprint
 from tasksprint.view.operations import GIVEN
 from tasksprint.view.placement import backoff, gpu_labels, permits, task_queues
-from tasksprint.view.placement.capacity import carries, eligible, fits
+from tasksprint.view.placement.capacity import carries, eligible, fits, lacking_gpus
 from tasksprint.view.results import checkpoints, result_copies, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import (
@@ -123,7 +123,7 @@ def client_row(state: ClusterState, client: Client) -> dict[str, Any]:
         "address": client.address,
         "slots": client.slots,
         "labels": gpu_labels.others(client.labels),
-        "gpus": gpu_labels.wanted(client.labels) + client.reserved.gpus,
+        "gpus": gpu_labels.inventory(client.labels, client.reserved.gpus).total,
         "memory": client.memory,
         "ready": client.ready,
         "waiting": client.waiting,
@@ -380,11 +380,8 @@ def lacking(state: ClusterState, task: Task) -> str:
     most = max(client.slots for client in clients)
     if most < spec.cores:
         return f"; the largest has {most} slot{'s' * (most != 1)}"
-    count = max(gpu_labels.wanted(client.labels) for client in clients)
-    if count < gpu_labels.wanted(spec.labels):
-        if any(client.reserved.gpus for client in clients):
-            return "; too few GPUs are free, because actors hold them"
-        return f"; no client has more than {count} GPU{'s' * (count != 1)}" if count else "; no client has a GPU"
+    if max(gpu_labels.wanted(client.labels) for client in clients) < (gpus := gpu_labels.wanted(spec.labels)):
+        return lacking_gpus(state, gpus) or "; too few GPUs are free, because actors hold them"
     memory = max(client.memory for client in clients)
     if 0 < memory < spec.memory and all(client.memory for client in clients):
         return f"; no client has more than {memory / MIB:.0f} MiB of memory"

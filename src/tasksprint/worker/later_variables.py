@@ -14,7 +14,7 @@ def apply(upload: int) -> None:
     """Apply the uploaded result of `ScriptVariables.changes`, except where this machine has its own value."""
     changes, _salt = call_inputs.result(upload)
     # The client sets these. They are not inherited, even if a value happens to equal the script's first one.
-    assigned = [*inheritance.THREADS, *(["CUDA_VISIBLE_DEVICES"] if inheritance.ASSIGNED_GPUS in os.environ else [])]
+    assigned = [*inheritance.THREADS, *(inheritance.GPU_VARIABLES if inheritance.ASSIGNED_GPUS in os.environ else ())]
     for name, (first, value) in changes.items():
         if name in assigned or os.getenv(name) != first:
             continue

@@ -305,9 +305,9 @@ class Worker:
 
     def _apply(self, new: Context, outputs: Any, table: Blob) -> None:
         setup = new.setup
-        # The client has assigned GPUs to this process, so ignore the caller's CUDA_VISIBLE_DEVICES.
+        # The client has assigned GPUs to this process, so ignore the caller's choice and order.
         if inheritance.ASSIGNED_GPUS in self._base_environment:
-            others = {name: value for name, value in setup.environment.items() if name != "CUDA_VISIBLE_DEVICES"}
+            others = {name: value for name, value in setup.environment.items() if name not in inheritance.GPU_VARIABLES}
             setup = setup._replace(environment=others)
         is_first = self._caller is None
         if is_first:

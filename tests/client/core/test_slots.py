@@ -145,6 +145,16 @@ def test_each_running_task_has_its_own_gpus() -> None:
     assert gpus_of(client) == [(0, 1)], "idle nodes are stopped for a task that needs both GPUs"
 
 
+@pytest.mark.parametrize(("counts", "expected"), [((2,), [(0, 3)]), ((1, 2), [(1,), (0, 3)]), ((2, 2), [(0, 3)])])
+def test_a_task_with_several_gpus_gets_only_whole_ones(counts: tuple[int], expected: list[tuple[int, ...]]) -> None:
+    client = a_client(4)
+    client.slots.gpus, client.slots.gpu_instances = 4, frozenset({1, 2})
+    for number, count in enumerate(counts, 1):
+        assign = msgspec.structs.replace(tasks(number, 1)[0], gpus=count)
+        client.message(wire.View(6 + number, 0, False, [job(number), assign]), 0)
+        assert gpus_of(client) == expected[number - 1 : number]
+
+
 def gpus_of(client: ClientCore) -> list[tuple[int, ...]]:
     return [each.gpus for each in client.take() if isinstance(each, effects.StartNode)]
 

@@ -85,6 +85,16 @@ def test_a_call_sees_only_its_own_gpu_even_if_the_executor_sets_the_variable(tmp
         assert executor.submit(os.getenv, "CUDA_VISIBLE_DEVICES").result() == "4,5"
 
 
+def test_detected_gpus_follow_the_bus_and_only_whole_ones_are_combined(tmp_path):
+    listing = "GPU 0: A (UUID: GPU-a)\n  MIG 1g Device 0: (UUID: MIG-b)\nGPU 1: A (UUID: GPU-c)\nGPU 2: B (UUID: GPU-d)"
+    (tmp_path / "nvidia-smi").write_text(f"#!/bin/sh\necho '{listing}'\n")
+    (tmp_path / "nvidia-smi").chmod(0o755)
+    with Executor(1, environment={"PATH": str(tmp_path), "CUDA_DEVICE_ORDER": "FASTEST_FIRST"}) as executor:
+        found = executor.options(gpus=2).map(os.getenv, ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER"])
+        assert list(found) == ["1,2", "PCI_BUS_ID"]
+        assert executor.submit(os.getenv, "CUDA_DEVICE_ORDER").result() == "FASTEST_FIRST"
+
+
 @pytest.mark.slow
 def test_a_host_offers_what_slurm_gave_it(tmp_path):
     given = {"CUDA_VISIBLE_DEVICES": "2", "SLURM_CPUS_ON_NODE": "1", "SLURM_MEM_PER_CPU": "500"}

@@ -94,6 +94,15 @@ def test_an_actor_takes_its_gpus_from_queued_tasks_until_it_stops():
     assert client.numbers() == [1]
 
 
+def test_each_mig_instance_hosts_an_actor_but_none_that_needs_several_gpus():
+    _, caller = stage_with("a", slots=8, labels=gpu_labels.offered(3, instances=2))
+    assert "no client has 2 whole GPUs" in ActorCaller(caller, labels=gpu_labels.asked(2)).row["reason"]
+    actors = [ActorCaller(caller, labels=gpu_labels.asked(1)) for _ in range(4)]
+    assert [actor.row["client"] for actor in actors] == ["a", "a", "a", ""]
+    caller.say(EndActor(actors[0].number))
+    assert actors[3].row["client"] == "a"
+
+
 def test_the_end_of_a_job_frees_the_slots_of_its_actors():
     stage, caller = stage_with("a", slots=1)
     ActorCaller(caller)

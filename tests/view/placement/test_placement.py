@@ -386,6 +386,14 @@ def test_why_names_the_requirement_that_no_client_meets(wants: dict[str, Any], e
     assert stage.actors["a"].numbers() == [2]
 
 
+def test_a_task_with_several_gpus_waits_for_whole_ones_and_says_why() -> None:
+    stage = ViewHarness()
+    partitioned, job = stage.join("a", slots=4, labels=gpu_labels.offered(8, instances=7)), stage.submit()
+    stage.start(job, task(1, labels=gpu_labels.asked(2)), task(2, labels=gpu_labels.asked(1)))
+    assert "no client has 2 whole GPUs, and a task with several cannot use MIG" in stage.machine.why(job, 1)
+    assert stage.join("b", labels=gpu_labels.offered(2)).numbers() == [1] and partitioned.numbers() == [2]
+
+
 def test_a_reserved_client_accepts_only_tasks_that_request_its_label() -> None:
     stage = ViewHarness()
     reserved, other = stage.join("a", labels=["gpu", "only:gpu"]), stage.join("b", slots=1)

@@ -417,7 +417,7 @@ def client(
     from tasksprint.client.host.memory import memory_bytes
     from tasksprint.client.host.processor import processor_kind
     from tasksprint.programs.cores import available_cores
-    from tasksprint.programs.gpus import TooFewGpus, devices
+    from tasksprint.programs.gpus import TooFewGpus, devices, instances_among
     from tasksprint.storage import StorageError
     from tasksprint.storage.disk import lock
     from tasksprint.view.placement.gpu_labels import offered
@@ -444,7 +444,8 @@ def client(
     bind_address, advertised = choose_addresses(
         listen, advertise, addresses, 0, may_move=False, interface=interface, ports=ports
     )
-    names = [name.strip() for name in labels.split(",") if name.strip()] + offered(len(gpu_devices))
+    names = [name.strip() for name in labels.split(",") if name.strip()]
+    names += offered(len(gpu_devices), len(instances_among(gpu_devices)))
     user = run_as or default_user(owned=owned)
     program_sandbox, applied = confine(
         sandbox, user, data_dir, secret_file, memory=size, cores=available_cores(), scratch=folder if scratch else None

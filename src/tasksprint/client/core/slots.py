@@ -65,6 +65,7 @@ class Slots:
         self.slots = slots
         self.memory = 0  # Bytes of memory available to all tasks together, or 0 if unknown.
         self.gpus = 0  # The number of GPUs on this machine.
+        self.gpu_instances: frozenset[int] = frozenset()  # Those that are not whole. A task with several gets none.
         self.needs_scheduling = False  # Whether something has changed that may allow an attempt to start.
         self._effects = effect_queue
         self._side_effects = side_effects
@@ -334,7 +335,7 @@ class Slots:
         elif step is None:
             return
         elif node is None:
-            if (devices := self._free_gpus(min(step.assign.gpus, self.gpus))) is not None:
+            if (devices := self._free_gpus(self._shape(step)[1])) is not None:
                 cores = min(step.assign.cores, self.slots)
                 actor.node = self._start_node(self._jobs[actor.job], cores, devices, actor.number)
         elif node.ready and not node.sent and self._side_effects.may_begin(step, self._now_ms):
@@ -424,9 +425,11 @@ class Slots:
 
     def _free_gpus(self, count: int) -> tuple[int, ...] | None:
         """Return `count` free GPUs, stopping idle nodes if necessary, or None if too many GPUs are busy."""
-        holders = [node for node in self._nodes.values() if node.gpus] if count else []
-        taken = {each for node in holders for each in node.gpus}
-        free = [each for each in range(self.gpus) if each not in taken]
+        if not count:
+            return ()
+        usable = {*range(self.gpus)} - (self.gpu_instances if count > 1 else set())
+        holders = [node for node in self._nodes.values() if usable.intersection(node.gpus)]
+        free = list(usable.difference(each for node in holders for each in node.gpus))
         idle = [node for node in holders if node.ready and not (node.sent or node.actor or self._is_awaited(node))]
         if len(free) + sum(len(node.gpus) for node in idle) < count:
             return None
@@ -434,7 +437,8 @@ class Slots:
             node = idle.pop()
             self._stop_node(self._jobs[node.job].nodes.pop(node.number))
             free += node.gpus
-        return tuple(sorted(free)[:count])
+        # Instances come first, which leaves the whole GPUs to the tasks that need them.
+        return tuple(sorted(free, key=lambda each: (each not in self.gpu_instances, each))[:count])
 
     def _is_awaited(self, node: NodeRecord) -> bool:
         """Return whether the node was started for its job's next task, and has not run any yet.
@@ -446,7 +450,8 @@ class Slots:
 
     def _shape(self, attempt: AttemptRecord) -> tuple[int, int]:
         """Return the cores and the GPUs of a node that can run the attempt."""
-        return max(1, min(attempt.assign.cores, self.slots)), min(attempt.assign.gpus, self.gpus)
+        gpus = attempt.assign.gpus and min(attempt.assign.gpus, self.gpus, max(1, self.gpus - len(self.gpu_instances)))
+        return max(1, min(attempt.assign.cores, self.slots)), gpus
 
     def _start_node(self, job: _JobQueue, cores: int, gpus: tuple[int, ...] = (), actor: int = 0) -> NodeRecord:
         self._next_node += 1

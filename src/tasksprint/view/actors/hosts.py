@@ -35,7 +35,7 @@ def could_host(state: ClusterState, actor: Actor) -> list[Client]:
     return [
         client
         for client in clients
-        if capacity.eligible(client, need) and gpu_labels.wanted(client.labels) + client.reserved.gpus >= gpus
+        if capacity.eligible(client, need) and capacity.gpus_of(state, client).most() >= gpus
     ]
 
 
@@ -105,15 +105,14 @@ def job_over(state: ClusterState, job: JobState) -> None:
 def _reserve(state: ClusterState, job: JobState, actor: Actor, client: Client, sign: int) -> None:
     """Add (`sign` is 1) or remove (-1) the actor's reservation, and send the client its new list of actors."""
     need, held = actor.need, client.reserved
-    gpus = sign * gpu_labels.wanted(need.labels)
+    gpus, installed = sign * gpu_labels.wanted(need.labels), capacity.gpus_of(state, client)
     held.slots += 0 if actor.is_stream else sign * need.slots
     held.stream_slots += sign * need.slots if actor.is_stream else 0
     held.memory += sign * need.memory
     held.gpus += gpus
     if gpus:
         state.capacity.leave(client)
-        free = gpu_labels.offered(gpu_labels.wanted(client.labels) - gpus)
-        client.labels = tuple(sorted([*gpu_labels.others(client.labels), *free]))
+        client.labels = tuple(sorted([*gpu_labels.others(client.labels), *installed.labels(held.gpus)]))
         state.capacity.join(client)
         state.stale_capacity[client.id] = None
         state.urgent_due = True

@@ -9,7 +9,7 @@ from tasksprint.limits import GRACE_MAX_S
 from tasksprint.view import guests
 from tasksprint.view.actors import hosts, saved_states
 from tasksprint.view.operations import unpack_prerequisites
-from tasksprint.view.placement import gpu_labels
+from tasksprint.view.placement import capacity, gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, FAILED, Actor, JobState, SavedActor, Task
 from tasksprint.view.tasks import declines
@@ -115,7 +115,8 @@ def _without_host(state: ClusterState, job: JobState, actor: Actor, step: Task) 
     if not clients and hosts.could_host(state, replace(actor, need=guests.chosen_need(need))):
         return ActorState.UNPLACEABLE, f"it cannot get a slot, because {lacks_sandbox('the suitable clients')}"
     if not clients:
-        return ActorState.UNPLACEABLE, f"it cannot get a slot, because no live client has {_needs(actor)}"
+        gpus = capacity.lacking_gpus(state, gpu_labels.wanted(need.labels))
+        return ActorState.UNPLACEABLE, f"it cannot get a slot, because no live client has {_needs(actor)}{gpus}"
     if hosts.best(hosts.usable(state, job, actor, step), actor, step) is not None:
         return ActorState.WAITING, ""  # The next tick places it.
     if any(hosts.has_room(client, actor) for client in clients):

@@ -14,7 +14,7 @@ from typing import Final
 
 from tasksprint.limits import ASSIGNED_BYTES, ASSIGNED_MAX_BYTES, WAITING_PER_SLOT, ZERO_CORE_ATTEMPTS_MAX
 from tasksprint.view import guests
-from tasksprint.view.placement import backoff
+from tasksprint.view.placement import backoff, gpu_labels
 from tasksprint.view.placement.capacity_index import Heap, labels_of
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import ASIDE, READY, WAITING, Client, ClientPool, JobState, Need
@@ -27,6 +27,23 @@ SPARE_ENTRIES = 64
 LOAD_SCALE = 1 << 10
 # The value of `ClientPool.pauses_of` that also selects the clients that are in backoff after failures (paused).
 IGNORE_PAUSES: Final = -1
+
+
+def gpus_of(state: ClusterState, client: Client) -> gpu_labels.Inventory:
+    """Return the client's GPUs, including those that its actors hold."""
+    if state.rules.counts_gpu_instances:
+        return gpu_labels.inventory(client.labels, client.reserved.gpus)
+    return gpu_labels.Inventory(gpu_labels.wanted(client.labels) + client.reserved.gpus)
+
+
+def lacking_gpus(state: ClusterState, wanted: int) -> str:
+    """Return a phrase that says why no live client has enough GPUs for one task, or "" if one has."""
+    found = [gpus_of(state, state.clients[client_id]) for client_id in state.live_clients]
+    if (count := max(each.most() for each in found)) >= wanted:
+        return ""
+    if any(each.instances for each in found):
+        return f"; no client has {wanted} whole GPUs, and a task with several cannot use MIG instances"
+    return f"; no client has more than {count} GPU{'s' * (count != 1)}" if count else "; no client has a GPU"
 
 
 def eligible(client: Client, need: Need) -> bool:

@@ -41,7 +41,9 @@ class Room:
 
     def __init__(self, state: ClusterState, client: Client) -> None:
         self.client = client
-        self.slots, self._memory, self._gpus = client.slots, client.memory, gpu_labels.wanted(client.labels)
+        self.slots, self._memory = client.slots, client.memory
+        self._gpus = capacity.gpus_of(state, client).total - client.reserved.gpus
+        self._whole_gpus = gpu_labels.wanted(client.labels)  # A task with several takes these.
         self.started: list[Assigned] = []
         for job, task, attempt in ready_tasks(state, client):
             if not self.fits(task):
@@ -52,12 +54,15 @@ class Room:
 
     def fits(self, task: Task) -> bool:
         has_memory = not self.client.memory or task.spec.memory <= self._memory
-        return task.spec.cores <= self.slots and has_memory and _gpus_of(task) <= self._gpus
+        return (
+            task.spec.cores <= self.slots and has_memory and _gpus_of(task) <= min(self._gpus, max(1, self._whole_gpus))
+        )
 
     def take(self, task: Task) -> None:
         self.slots -= task.spec.cores
         self._memory -= task.spec.memory
-        self._gpus -= _gpus_of(task)
+        self._gpus -= (gpus := _gpus_of(task))
+        self._whole_gpus -= gpus if gpus > 1 else 0
 
 
 def feed(state: ClusterState) -> None:

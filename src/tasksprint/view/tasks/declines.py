@@ -47,7 +47,7 @@ def has_taker(state: ClusterState, task: Task, avoided: set[str]) -> bool:
     need = need_of(task)
     gpus, need = gpu_labels.wanted(need.labels), Need(need.slots, tuple(gpu_labels.others(need.labels)), need.memory)
     others = (state.clients[name] for name in state.capacity.candidates(need) if name not in avoided)
-    return any(capacity.fits(it, need) and gpu_labels.wanted(it.labels) + it.reserved.gpus >= gpus for it in others)
+    return any(capacity.fits(it, need) and capacity.gpus_of(state, it).most() >= gpus for it in others)
 
 
 def _reconsider(job: JobState) -> None:
