@@ -1,17 +1,20 @@
 """Rule 1: which paths a version has, and that a new version costs only what differs."""
 
 import os
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
 import pytest
 from tests.trees.two_sides import write
 
+from tasksprint.executor.caching.files_digest import FilesDigest
 from tasksprint.limits import MIB
 from tasksprint.storage.result_store import digest_file
 from tasksprint.submitter.large_uploads import cut
 from tasksprint.trees import entries, survey, versions
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK
+from tasksprint.trees.scope import Scope
 
 STAYING = [".git/config", ".env", "venv/pyvenv.cfg", "a/env/conda-meta/x", "a/cache/CACHEDIR.TAG", "a/__pycache__/m"]
 
@@ -26,6 +29,26 @@ def test_hidden_entries_at_the_top_environments_and_caches_stay_behind(new_scrip
     assert sent(new_script([".", ".env", "venv"])) == [".env", "a/.hidden", "data.csv", "venv/pyvenv.cfg"]
     assert sent(new_script(["a"])) == ["a/.hidden"]
     assert sent(new_script([])) == []
+
+
+def test_credentials_stay_behind_at_every_depth_unless_they_are_named(new_script):
+    secret = ["a/.env", "a/.env.local", "a/b/.git/config", "a/.ssh/id_ed25519", "a/.config/gcloud/key", "a/.aws/config"]
+    others = ["a/.config/tool", "a/.env.example", "a/.gitignore", "a/data.zarr/.zarray"]
+    write(".", dict.fromkeys([*secret, *others], "x"))
+    assert sent(script := new_script()) == sent(new_script(["a"])) == others
+    write(".", {"a/b/.netrc": "later"})
+    assert sent(script) == others
+    named = ["a/.aws/config", "a/.env", "a/b/.git/config"]
+    assert sent(new_script([".", "a/.env", "a/b/.git", "a/.aws/config"])) == sorted([*named, *others])
+
+
+def test_credentials_count_for_the_cache_since_a_call_in_place_reads_them(tmp_path_factory, new_script):
+    def digest(text):
+        write(".", {"a/.env": text})
+        with closing(FilesDigest(Scope(os.getcwd(), (), [os.path.abspath("a")]), tmp_path_factory.mktemp("own"))) as it:
+            return it.current()
+
+    assert digest("A=1") != digest("A=2")
 
 
 def test_an_environment_that_appears_later_stays_behind_too(new_script):

@@ -15,12 +15,13 @@ from pathlib import Path
 
 import msgspec
 
+from tasksprint.basics.credential_places import is_credential_place
 from tasksprint.limits import PROGRAM_BYTES
 from tasksprint.storage.errors import StorageError
 
 FILES_MAX = 10_000
 NAME_BYTES = 1_024
-SKIPPED = frozenset({"__pycache__", ".git", ".hg", ".svn", ".mypy_cache", ".ruff_cache", ".pytest_cache", ".venv"})
+SKIPPED = frozenset({"__pycache__", ".mypy_cache", ".ruff_cache", ".pytest_cache", ".venv"})
 
 _MAGIC = b"TSprogr1"
 
@@ -40,12 +41,12 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def pack_program(folder: Path, names: Iterable[str] | None = None) -> bytes:
-    """Pack the files and directories `names` from `folder`, or all of it if `names` is None.
+    """Pack the files and directories `names` from `folder`, or all of it if `names` is None. "." names all of it too.
 
-    Caches and version control directories (SKIPPED) are left out.
+    Caches (SKIPPED) and the usual places of credentials are left out, unless they are among `names`.
     """
     try:
-        found = sorted(set(_walk(folder, [""] if names is None else names)))
+        found = sorted(set(_walk(folder, ["."] if names is None else names)))
         return _pack(folder, found)
     except OSError as error:
         raise ProgramError(f"cannot read {error.filename or folder}: {error.strerror}") from error
@@ -113,11 +114,11 @@ def check_name(name: str) -> str:
 def _walk(folder: Path, names: Iterable[str]) -> Iterator[str]:
     """Yield the relative name of every file in or below `names`."""
     for name in names:
-        path = folder / check_name(name) if name else folder
+        path = folder / check_name(name) if name != "." else folder
         status = path.lstat()
         if stat.S_ISDIR(status.st_mode):
-            inside = sorted(entry for entry in os.listdir(path) if entry not in SKIPPED)
-            yield from _walk(folder, [f"{name}/{entry}" if name else entry for entry in inside])
+            inside = (os.path.normpath(f"{name}/{entry}") for entry in os.listdir(path) if entry not in SKIPPED)
+            yield from _walk(folder, sorted(each for each in inside if not is_credential_place(each)))
         elif stat.S_ISREG(status.st_mode):
             yield name
         else:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
 from tasksprint.basics import leftovers
+from tasksprint.basics.credential_places import is_credential_place
 from tasksprint.trees import entries, watcher
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, Entry
 from tasksprint.trees.scope import BYTECODE, Scope, child_of, is_below, is_below_any, parent_of, parents
@@ -42,13 +43,21 @@ class Survey:
     """Follows the paths of a scope."""
 
     def __init__(
-        self, scope: Scope, is_own: Callable[[str], bool], *, is_view: bool = False, limit: Limit | None = None
+        self,
+        scope: Scope,
+        is_own: Callable[[str], bool],
+        *,
+        is_view: bool = False,
+        has_credentials: bool = False,
+        limit: Limit | None = None,
     ) -> None:
         """`is_own` tells TaskSprint's own files. A *view* has only the outputs, and links to everything else.
 
-        With a `limit` in place of the scope's, nothing is withheld, and later changes are not watched for.
+        With a `limit` in place of the scope's, nothing is withheld, and later changes are not watched for. Only
+        a survey whose files stay on this machine may have credentials, as a view always does.
         """
         self._scope, self._is_own, self._is_view = scope, is_own, is_view
+        self._has_credentials = has_credentials or is_view
         self.watcher = Watcher(is_wanted=limit is None)
         self.made_links: set[str] = set()  # Calls have made these, so they must not make the script send their targets.
         self._withheld = {} if is_view or limit else _withheld(scope, is_own)
@@ -111,7 +120,8 @@ class Survey:
         if above == LINKED:
             return named or LINKED
         is_hidden = name.startswith(leftovers.HIDDEN) or (name.startswith(".") and (parent or "/") in self._scope.tops)
-        if is_hidden or name == BYTECODE or self._is_own(path):
+        is_secret = not self._has_credentials and is_credential_place(path)
+        if is_hidden or is_secret or name == BYTECODE or self._is_own(path):
             return named
         if above == WITHHELD:
             return named if named > ABOVE else UNLISTED

@@ -19,7 +19,7 @@ def advice(tmp_path, monkeypatch):
     script, worker = tmp_path / "script", tmp_path / f"jobs/1/work-0/root{tmp_path}/script"
     for folder in (script / "my data", script / "data", script / "thumbs", worker):
         folder.mkdir(parents=True)
-    for name in ("my data/a b.csv", "data/a.csv", "../outside.csv", ".env"):
+    for name in ("my data/a b.csv", "data/a.csv", "../outside.csv", ".env", "data/.env"):
         (script / name).touch()
 
     def run(call, files=()):
@@ -69,7 +69,7 @@ def test_a_missing_directory_for_a_new_file_leads_to_outputs(advice):
     assert FOR_OUTPUTS in advice(lambda: Path("thumbs/a.png").touch())
 
 
-@pytest.mark.parametrize("name", ["../outside.csv", ".env"])
+@pytest.mark.parametrize("name", ["../outside.csv", ".env", "data/.env"])
 def test_what_the_default_leaves_behind_is_added_to_the_directory(advice, tmp_path, name):
     shown = name.replace("..", str(tmp_path))
     assert f"files=['.', {shown!r}]" in advice(lambda: os.stat(name), None)

@@ -5,10 +5,11 @@ its relative path in the command's directory. Any other file is placed below `ab
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from tasksprint.apps.commands.quoting import split
+from tasksprint.basics.credential_places import has_credential_place, is_credential_place
 
 ELSEWHERE = "absolute"
 
@@ -20,6 +21,12 @@ def files_named_by(command: str, workdir: str = "") -> dict[str, Path]:
     the command runs.
     """
     return {name: path for word in candidate_paths(command, workdir) for name, path in _files(word)}
+
+
+def credentials_named_by(commands: Iterable[str], folder: Path) -> list[str]:
+    """Return the credentials in a directory that these commands or words name, as `--env-file=.env` does."""
+    names = (name for command in commands for name in candidate_paths(command))
+    return [name for name in names if has_credential_place(name) and os.path.exists(folder / name)]
 
 
 def local_path(name: str) -> Path:
@@ -57,8 +64,9 @@ def _files(name: str) -> Iterator[tuple[str, Path]]:
     if os.path.isfile(path):
         yield name, path
     elif name != "." and os.path.isdir(path):
-        for directory, _, names in os.walk(path):
+        for directory, inside, names in os.walk(path):
+            inside[:] = [each for each in inside if not is_credential_place(f"{directory}/{each}")]
             for each in names:
                 file = Path(directory, each)
-                if os.path.isfile(file):
+                if os.path.isfile(file) and not is_credential_place(str(file)):
                     yield os.path.join(name, file.relative_to(path)), file

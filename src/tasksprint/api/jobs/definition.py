@@ -18,6 +18,7 @@ import msgspec
 
 from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
+from tasksprint.api.jobs.command_files import credentials_named_by
 from tasksprint.apps import APPS, App
 from tasksprint.basics.install_command import EXTRAS, install_command
 from tasksprint.basics.job_variables import with_variables
@@ -201,12 +202,13 @@ def _from_file(path: Path, scheduler_class: str, arguments: Any, seed: int) -> J
 
 def _from_directory(path: Path, arguments: Any, seed: int) -> JobDefinition:
     project = _read_project(path)
-    program = pack_program(path, project.get("files"))
+    commands = [program_command(project[role], role) for role in ("scheduler", "node")]
+    program = pack_program(path, [*project.get("files", ["."]), *credentials_named_by(chain(*commands), path)])
     merged = {**project.get("args", {}), **arguments} if isinstance(arguments, dict) else arguments
     spec = JobSpec(
         str(project.get("name", path.resolve().name)),
-        program_command(project["scheduler"], "scheduler"),
-        program_command(project["node"], "node"),
+        commands[0],
+        commands[1],
         encode_arguments(merged),
         seed,
         program_hash(program),
@@ -252,7 +254,7 @@ def from_commands(
     program, command_files = b"", []
     with _reading_files():
         if files is not None:
-            program = pack_program(files, None)
+            program = pack_program(files, [".", *credentials_named_by(chain(*commands), files)])
         else:
             # The programs run in other working directories, so the files that they name need absolute paths.
             absolute = [[_absolute_if_file(word) for word in command] for command in commands]

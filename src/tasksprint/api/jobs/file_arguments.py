@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
+from tasksprint.basics.credential_places import is_credential_place
 from tasksprint.data.inputs.listing import encoded, grouped, listed
 from tasksprint.data.inputs.ranges import decoded
 
@@ -40,7 +41,7 @@ def list_files(arguments: Any) -> list[Any]:
     found: list[Any] = []
 
     def add_path(path: str) -> str:
-        found.extend(grouped(listed(path)))
+        found.extend(grouped(listed(path, skip=is_credential_place)))
         return path
 
     def add_group(group: Any) -> Any:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.api.errors import InvalidJob
-from tasksprint.api.jobs.command_files import files_named_by
+from tasksprint.api.jobs.command_files import credentials_named_by, files_named_by
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import APPS
@@ -61,7 +61,7 @@ def mapreduce_job(
         options |= {"output": os.fspath(output or destination), "on_refusal": refusals.append}
         arguments = command.arguments(inputs, job=job, options=settings, mapper=mapper, reducer=reducer, **options)
         if files is not None:
-            program = pack_program(files, None)
+            program = pack_program(files, [".", *credentials_named_by([mapper, reducer], files)])
         elif job.endswith(".py"):
             folder = Path(job).parent
             program = pack_program(folder, [Path(job).name, *_modules_in(folder.resolve(), modules_before)])

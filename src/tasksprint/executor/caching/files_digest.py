@@ -28,7 +28,7 @@ class FilesDigest:
     def __init__(self, scope: Scope, temporary: Path) -> None:
         """Raises ValueError if the files exceed their limit, or OSError."""
         self._scope = scope = scope._replace(outputs=())
-        self._survey = Survey(scope, lambda path: False)
+        self._survey = Survey(scope, lambda path: False, has_credentials=True)  # A call in place can read them.
         found, here, entries = self._survey.walk(), Path(scope.here), Entries()
         for path in map(Path, scope.sent):
             entries |= walk(str(path), str(path.relative_to(here)) if path.is_relative_to(here) else path.name)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from subprocess import CalledProcessError
 
+from tasksprint.basics.credential_places import has_credential_place
 from tasksprint.executor.outcomes import RemoteTraceback
 from tasksprint.trees.scope import Scope, is_below, is_below_any
 
@@ -34,7 +35,8 @@ def advice(error: BaseException, scope: Scope) -> str:
         if _stays_behind(path, scope):
             listed = [scope.shown(each) for each in (scope.tops if scope.files is None else scope.files)]
             name = scope.shown(path)
-            wanted = name if os.path.isabs(name) or scope.files is None else name.partition("/")[0]
+            is_single = os.path.isabs(name) or scope.files is None or has_credential_place(name)
+            wanted = name if is_single else name.partition("/")[0]
             writing = ". If they write there, name it in outputs=" if os.path.isdir(path) else ""
             return f"only the script's machine has {name!r}. If calls read it, pass files={[*listed, wanted]}{writing}"
     return ""
@@ -44,7 +46,9 @@ def _stays_behind(path: str, scope: Scope) -> bool:
     if not os.path.exists(path) or any(is_below(each, path) for each in scope.roots):
         return False
     root = next((each for each in reversed(scope.roots) if each in scope.sent and is_below(path, each)), None)
-    return root is None or (root in scope.tops and path.startswith(os.path.join(root, ".")))
+    if root is None or has_credential_place(os.path.relpath(path, root)):
+        return True
+    return root in scope.tops and path.startswith(os.path.join(root, "."))
 
 
 def _paths(error: BaseException | None) -> Iterator[tuple[str, bool]]:
