@@ -83,6 +83,35 @@ with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_
         while len(client.get_events(cluster.name)) < 2:
             time.sleep(0.1)
 """
+ADDED = """
+import logging, time
+from distributed import LocalCluster
+from tasksprint import Cluster
+
+def wait_for_new_client(cluster, known):
+    while not (new := {each.id for each in cluster.clients() if each.slots} - known):
+        time.sleep(0.1)
+    known |= new
+
+def stored(dask_scheduler):
+    return repr((dask_scheduler.worker_plugins, dask_scheduler.get_events(), dask_scheduler.get_logs()))
+
+if __name__ == "__main__":
+    with LocalCluster(n_workers=1, threads_per_worker=1, dashboard_address=None, silence_logs=logging.CRITICAL) as dask:
+        with Cluster.dask(dask) as cluster, dask.get_client() as other:
+            wait_for_new_client(cluster, known := set())
+            other.restart()
+            wait_for_new_client(cluster, known)
+            dask.scale(2)
+            wait_for_new_client(cluster, known)
+            print(len(known), "tsp1-" in other.run_on_scheduler(stored) + repr(other.get_worker_logs()))
+"""
+
+
+def test_later_workers_get_a_client_although_dask_stores_no_token(network: Network) -> None:
+    desk = network.host("desk")
+    (desk.folder / "script.py").write_text(ADDED)
+    assert desk.run(sys.executable, "script.py", timeout_s=TIMEOUT_S).stdout == "3 False\n"
 
 
 def test_workers_that_fail_alike_cause_one_warning(network: Network) -> None:

@@ -2,14 +2,19 @@
 
 Unlike with `up dask`, no coordinator runs beside a worker, so all workers may reach their time limits at once. The Dask
 scheduler removes the clients when the script's connection to it ends, so that also works if the script is killed.
+
+Every client of Dask's scheduler can read its plugins and events, so those have no token. A worker's plugin asks for one
+in an event, and the script answers with `Client.run`, of which the scheduler stores nothing.
 """
 
 import asyncio
 import logging
 import secrets
 import tempfile
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -31,6 +36,8 @@ from tasksprint.wire import token as tokens
 from tasksprint.wire.credentials import CLIENT
 
 CONNECT_TIMEOUT_S = 10
+ASK_AGAIN_S = 2.0  # A worker repeats its request for a token after this time.
+JOIN_S = 600  # The lifetime of a token. A client may be slow to start from a network file system.
 _logger = logging.getLogger("tasksprint")
 
 
@@ -48,6 +55,7 @@ class ClusterOnDask:
         self._security = getattr(scheduler, "security", None)
         self._name = f"dask-{secrets.token_hex(3)}"
         self._errors: set[str] = set()
+        self._answers: dict[str, asyncio.Task[None]] = {}  # The tokens that are on their way, by the worker's address.
 
     @asynccontextmanager
     async def start(self) -> AsyncIterator[ClusterConnection]:
@@ -68,13 +76,31 @@ class ClusterOnDask:
             self.address = ClusterAddress(
                 (ready["address"],), self._name, home / "secret", variables=variables, is_temporary=True
             )
-            # The token need not expire, because the cluster ends with the script.
-            token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
             dask.subscribe_topic(self._name, self._warn)
-            for plugin in _plugins(self._name, tokens.write(token), dask.id):
+            dask.subscribe_topic(requests := f"{self._name}-tokens", partial(self._answer, dask, secret))
+            for plugin in _plugins(self._name, requests, dask.id):
                 await dask.register_plugin(plugin)
             stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())
+
+    def _answer(self, dask: Any, secret: bytes, event: tuple[float, str]) -> None:
+        """Send a token to the worker that has asked for one."""
+        cluster, (_, worker) = self._name, event
+
+        def receive(token: str, dask_worker: Any) -> None:
+            # This must not raise, because the worker would log the token.
+            if (plugin := dask_worker.plugins.get(cluster)) is not None:
+                plugin.tokens.put_nowait(token)
+
+        async def send() -> None:
+            claims = tokens.Claims("dask", CLIENT, int(time.time()) + JOIN_S)
+            token = tokens.write(tokens.make_token(secret, cluster, claims, list(self.address.coordinators)))
+            with suppress(Exception):  # The worker has gone, or asks again.
+                await asyncio.wait_for(dask.run(receive, token, workers=[worker], on_error="ignore"), CONNECT_TIMEOUT_S)
+            del self._answers[worker]
+
+        if worker not in self._answers:
+            self._answers[worker] = asyncio.create_task(send())
 
     def _warn(self, event: tuple[float, list[str]]) -> None:
         """Report that a worker cannot start its client, once for all workers with the same error."""
@@ -88,6 +114,8 @@ class ClusterOnDask:
         if dask.status == "running":
             with suppress(Exception):  # A worker or the scheduler may have gone. `Cleanup` does what remains.
                 await asyncio.wait_for(dask.unregister_worker_plugin(self._name), CONNECT_TIMEOUT_S + STOP_S)
+        for answer in self._answers.values():
+            answer.cancel()
 
     async def _connect(self) -> Any:
         try:
@@ -115,8 +143,11 @@ def _saved_secret(home: Path) -> bytes:
     return secret
 
 
-def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
-    """Return the plugins for Dask's scheduler and workers. They are pickled by value, so those need no TaskSprint."""
+def _plugins(cluster: str, requests: str, owner: str) -> list[Any]:
+    """Return the plugins for Dask's scheduler and workers. They are pickled by value, so those need no TaskSprint.
+
+    `requests` is the topic in which workers ask for tokens.
+    """
     from distributed import SchedulerPlugin, WorkerPlugin
 
     class Cleanup(SchedulerPlugin):  # type: ignore[misc]
@@ -137,6 +168,7 @@ def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
         host: OwnedHost | None = None
 
         def setup(self, worker: Any) -> None:
+            self.tokens = asyncio.Queue[str]()
             self.starting = asyncio.ensure_future(self.start(worker))  # A failure must not harm the worker.
 
         async def start(self, worker: Any) -> None:
@@ -144,9 +176,15 @@ def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
                 from tasksprint.local.owned_host import beside_worker
 
                 self.host, arguments = beside_worker(cluster, worker)
-                await self.host.start(arguments, token)
+                await self.host.start(arguments, await self.token(worker))
             except Exception as error:
                 worker.log_event(cluster, [str(worker.name), str(error)])
+
+        async def token(self, worker: Any) -> str:
+            while True:
+                worker.log_event(requests, worker.address)
+                with suppress(TimeoutError):
+                    return await asyncio.wait_for(self.tokens.get(), ASK_AGAIN_S)
 
         async def teardown(self, worker: Any) -> None:
             self.starting.cancel()
