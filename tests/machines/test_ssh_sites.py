@@ -1,5 +1,6 @@
 """SSH as sites configure it: jump hosts, master connections, firewalls and reboots. It uses the OpenSSH on `PATH`."""
 
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -134,7 +135,15 @@ def test_a_tunnel_opens_when_it_becomes_necessary_and_leaves_the_users_master_as
     site.laptop.run(*site.ssh.split(), "-O", "exit", "a")
 
 
-def test_a_server_that_forbids_forwarding_is_named(network):
+def test_a_server_that_forbids_forwarding_is_named_and_the_advice_logs_in(network):
     site = Site(network, "a", AllowTcpForwarding="no")
     site.close_all_but_ssh()
-    assert "AllowTcpForwarding no" in site.up(code=1)
+    said = site.up(code=1)
+    assert "AllowTcpForwarding no" in said and "cluster ssh is running" in said
+    again, _, get_token, down = re.findall(r"`(.*?)`", said.partition("Allow forwarding")[2])
+    token = site.laptop.run("sh", "-c", get_token).stdout.strip()
+    site.jump.run("tasksprint", "login", token)
+    site.jump.run("tasksprint", "status")
+    site.machines["a"].run("nft", "delete table ip wall")
+    assert "your commands now use it" in site.tasksprint(*again.split()[1:])
+    site.tasksprint(*down.split()[1:])

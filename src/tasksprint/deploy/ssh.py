@@ -21,6 +21,7 @@ from tasksprint.deploy.ssh_calls import SshCalls, login_of
 from tasksprint.deploy.ssh_install import Installer
 from tasksprint.deploy.start_order import PartlyStarted, StartOrder, plan_start
 from tasksprint.submitter import ssh_logins, ssh_tunnels
+from tasksprint.submitter.errors import ClusterUnavailable
 
 HOST_OPTIONS = ("interface", "ports", "client-timeout")  # These apply to all machines, and are kept.
 FORGET_TIMEOUT_S = 900.0  # Deleting the files of large packages takes minutes on a slow disk.
@@ -88,7 +89,26 @@ def start(deployment: Deployment, hosts: Sequence[str], client_arguments: list[s
 
     order = asyncio.run(start_all())
     forget_if_empty(deployment)
-    order.finish()
+    try:
+        order.finish()
+    except ClusterUnavailable as error:
+        coordinators = json.loads(deployment.settings.get("tunnels", "{}")).items()
+        for address, host in (each for each in coordinators if each[1] in order.up):
+            raise DeployError(_unreachable(deployment, address, host, error)) from None
+        raise
+
+
+def _unreachable(deployment: Deployment, address: str, host: str, error: ClusterUnavailable) -> str:
+    """Return what to do about a cluster that runs, but to whose coordinator at `address` no connection leads."""
+    name = deployment.cluster
+    remote = f"{_program(deployment, host)} token --cluster {remote_shell.quote(name)} --role coordinator"
+    command = shlex.join([*login_of(deployment, host), remote])
+    return (
+        f"cluster {name} is running, but this machine reaches it neither directly nor through SSH: {error}. Allow "
+        f"forwarding on {host} or open {address}, and run `tasksprint up ssh --cluster {name}` again. From a machine "
+        f"that reaches it, use `tasksprint login` with the token that `{command}` prints. "
+        f"`tasksprint down {name}` stops the cluster"
+    )
 
 
 def forget_if_empty(deployment: Deployment) -> None:

@@ -12,7 +12,7 @@ from tasksprint.api.status import Row, printable_query
 from tasksprint.basics.members import IssuedToken
 from tasksprint.limits import TOKEN_LIFE_S
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.join import admission, change
 from tasksprint.submitter.login import write_login
 from tasksprint.wire import messages as wire
@@ -137,20 +137,10 @@ async def log_in(token: tokens.Token, through: Sequence[str] = ()) -> None:
 
     The addresses in `through`, such as the local end of a tunnel, are tried before the token's, now and later.
     """
-    try:
-        reachable = replace(token, addresses=list(dict.fromkeys([*through, *token.addresses])))
-        secret, members = await admission(reachable, token.claims.role)
-    except ClusterUnavailable as error:
-        raise ClusterError(f"{error}{'' if through else _tunnel_advice(token)}") from None
+    reachable = replace(token, addresses=list(dict.fromkeys([*through, *token.addresses])))
+    secret, members = await admission(reachable, token.claims.role)
     addresses = [member.address for member in members.table if member.address]
     try:
         write_login(token.cluster, list(dict.fromkeys([*through, *addresses, *token.addresses])), secret)
     except OSError as error:
         raise ClusterError(f"cannot write {error.filename}: {error.strerror}") from None
-
-
-def _tunnel_advice(token: tokens.Token) -> str:
-    return (
-        f" (if only SSH reaches the cluster, run `ssh -L 7101:{token.addresses[0]} HOST`, and log in with "
-        "--coordinators 127.0.0.1:7101)"
-    )
