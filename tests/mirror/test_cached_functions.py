@@ -4,7 +4,7 @@ from functools import lru_cache
 
 import pytest
 
-from tasksprint.mirror.modules.cached_functions import entries
+from tasksprint.sdk.cached_results import entries
 
 
 @pytest.mark.parametrize(("size", "kept"), [(None, "abc"), (8, "abc"), (2, "bc"), (0, "")])

@@ -310,6 +310,33 @@ def test_a_changed_global_is_not_loaded_on_trial_with_the_users_code(tmp_path):
     assert (tmp_path / "log").read_text() == "a\nb\nc\n"
 
 
+@pytest.mark.warns
+def test_a_changed_result_of_a_cached_function_prevents_a_save_but_a_new_one_does_not(tmp_path):
+    text = """
+        import functools, tasksprint
+        TABLES = {"a": []}
+        @functools.cache
+        def registry(): return {"count": 0}
+        @functools.lru_cache(2)
+        def table(name): return TABLES.get(name, [name])
+        @functools.cache
+        class Single:
+            def __init__(self): self.count = 0
+        class Counter:
+            def read(self): return registry()["count"], Single().count, [len(table(each)) for each in "bcdb"]
+            def add_to_global(self): table("a").append(1)
+            def add_to_result(self): registry()["count"] += 1
+            def add_to_single(self): Single().count += 1
+        with tasksprint.Executor(1) as ex:
+            for method in ("read", "add_to_global", "add_to_result", "add_to_single"):
+                getattr(counter := ex.actor(Counter), method)().result()
+                print(str(ex.save(counter).exception()).rpartition("it has changed ")[2].split(".")[0])
+                ex.kill(counter)
+    """
+    refusal = "a result of the cached function"
+    assert script(tmp_path, text).stdout.splitlines() == ["None", "None", f"{refusal} registry", f"{refusal} Single"]
+
+
 def test_an_actor_that_puts_a_generators_state_back_has_not_seeded_it(ex, counter):
     def draw_aside():
         state = random.getstate()

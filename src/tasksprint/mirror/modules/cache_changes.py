@@ -15,13 +15,14 @@ from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 from tasksprint.mirror.differences import IN_INITIALIZER
-from tasksprint.mirror.modules.cached_functions import Contents, caches_in, digests, entries
+from tasksprint.mirror.modules.cached_functions import Contents, caches_in, digests
 from tasksprint.mirror.reading.resolved_paths import Code
 from tasksprint.mirror.reading.script_code import ScriptCode
 from tasksprint.pickling import effects
 from tasksprint.pickling.by_value import CachedFunction
 from tasksprint.pickling.layout import Step, has_identity, is_atom, is_open, unwrapped
 from tasksprint.pickling.module_locations import may_be_user_module
+from tasksprint.sdk.cached_results import entries
 
 _Effects = Iterable[tuple[Code, effects.Effect]]
 

@@ -1,6 +1,5 @@
-"""Reads and fills the caches of `functools.cache` and `lru_cache`, which offer no interface for either."""
+"""Compares and fills the caches of `functools.cache` and `lru_cache`, which offer no interface for either."""
 
-import gc
 from collections.abc import Sequence
 from typing import Any
 
@@ -8,6 +7,7 @@ from tasksprint.limits import MIB
 from tasksprint.pickling import layout, trial_copies
 from tasksprint.pickling.by_value import CachedFunction
 from tasksprint.pickling.layout import Step
+from tasksprint.sdk.cached_results import entries
 
 # For each cache's name in `caches_in`, the fields of its results that are compared, and their digests in the script.
 Contents = dict[str, tuple[list[Step], set[bytes]]]
@@ -18,18 +18,6 @@ def caches_in(value: Any) -> dict[str, Any]:
     members = layout.own_dict(value).copy() if issubclass(type(value), type) else {}
     found = {"": value, **{name: layout.unwrapped(it) for name, it in members.items() if layout.functions_in(it)}}
     return {name: each for name, each in found.items() if type(each) is CachedFunction}
-
-
-def entries(cached: Any) -> list[tuple[Any, Any]]:
-    """Return the keys and the results in a cache, or [] for any other object."""
-    if type(cached) is not CachedFunction:
-        return []
-    # See `lru_cache_tp_traverse` in CPython's Modules/_functoolsmodule.c. After the cache's type, it lists a key, a
-    # result and a link's type for each entry if there is a size limit, and then the dict.
-    parts, info = gc.get_referents(cached)[1:], cached.cache_info()
-    if info.maxsize is None:
-        return list(parts[0].copy().items())
-    return list(zip(parts[: 3 * info.currsize : 3], parts[1::3], strict=False))
 
 
 def digests(cached: Any, steps: Sequence[Step]) -> set[bytes]:

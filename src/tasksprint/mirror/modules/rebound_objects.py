@@ -18,9 +18,9 @@ from typing import Any
 
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.array_memory import ArrayMemory, is_private_array, root_or_self
-from tasksprint.mirror.modules.cached_functions import entries
 from tasksprint.pickling import layout, trial_copies
 from tasksprint.pickling.layout import MISSING, Step
+from tasksprint.sdk.cached_results import entries
 
 
 class ReboundObjects:

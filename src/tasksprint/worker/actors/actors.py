@@ -222,7 +222,7 @@ class ActorNode:
     def _has_other_traces(self) -> bool:
         if self._outside.settings.changes() or tensors.global_state() is not None or users_seeds.modules:
             return True
-        return bool(self._is_async and _event_loop().background_work())
+        return bool(self._outside.changed_caches() or (self._is_async and _event_loop().background_work()))
 
     def _create(self, step: Step, durable: bool) -> dict[str, Any]:
         node, check = self._node, Check()

@@ -6,7 +6,7 @@ new table of globals changes is accepted, because a new process repeats it.
 
 If the new values can be copied, a save includes assignments and changes inside a container or a plain object. It lacks
 changes inside an iterator, an array, a random number generator or a SQLite database in memory, and values for which the
-user has written `__reduce__` or `__setstate__`.
+user has written `__reduce__` or `__setstate__`. It also lacks changes to the results of the user's cached functions.
 """
 
 import sys
@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 from tasksprint.pickling import blobs, lazy_imports, transient
 from tasksprint.pickling.layout import FROZEN, MISSING, SET_BY_PYTHON, has_identity, is_descriptor
 from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
+from tasksprint.sdk.cached_results import CachedResults, cache_behind, described, home_of
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.globals_watch import GlobalsWatch
@@ -89,6 +90,10 @@ def _is_users(module: object) -> bool:
     return name in sys.modules and may_be_user_module(name)
 
 
+def _is_librarys(cached: Any) -> bool:
+    return (home := home_of(cached)) is not None and is_library(home)
+
+
 def _is_in_main_thread(_: str) -> bool:
     return threading.current_thread() is threading.main_thread()
 
@@ -120,6 +125,7 @@ class OutsideState:
         self._threads: set[threading.Thread] = set()
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
         self._routes: tuple[object, dict[int, Route]] = (None, {})  # A value of `_known`, and its routes.
+        self._results = CachedResults(lambda result: ExactTraversal().digest(result, 0))
         self._is_accepting = False
         self._latest = _Comparison()
         self._hook = ImportHook(self._importing, _is_in_main_thread, is_user_spec)
@@ -139,11 +145,12 @@ class OutsideState:
             yield
             return
         changed = {place: self._known.get(place, _NOTHING) for place in self.changed()}
-        threads, self._is_accepting = self.threads(), True
+        threads, caches, self._is_accepting = self.threads(), self._results.unchanged(), True
         try:
             yield
         finally:
             self._known, self._is_accepting = self._scan({}) | changed, False
+            self._results.accept(caches)
             self.accept_threads(but=threads)
             # What other hooks do around an import must count as part of it, so this one has to come first.
             self._hook.install()
@@ -167,6 +174,10 @@ class OutsideState:
         watch = GlobalsWatch(handles, now.values(), _digest_of) if is_quiet else None
         self._latest = _Comparison(known, len(sys.modules), outline, dict(changed) if is_quiet else {}, watch)
         return changed
+
+    def changed_caches(self) -> list[str]:
+        """Describe the results of cached functions that the actor has changed, apart from those in globals."""
+        return [described(each) for each in self._results.changed(self.mutable_globals())]
 
     def original(self, place: Place) -> Any:
         return self._known.get(place, _NOTHING).value
@@ -201,6 +212,8 @@ class OutsideState:
                 kind: Any = type(value)
                 if type(name) is not str or name in _NOT_STATE or issubclass(kind, ModuleType):
                     continue
+                if (cached := cache_behind(value)) is not None and not _is_librarys(cached):
+                    self._results.watch(cached)
                 if name[:2] == name[-2:] == "__":
                     special[Place(owner, name)] = value
                     continue

@@ -85,6 +85,7 @@ class Saver:
         changes = {place: changed_globals.repeating(place, outside, self._is_faithful) for place in places}
         gaps = [state.loss, running and f"it has started {running}"]
         gaps += [f"it has changed {place}" for place in places if not changes[place]]
+        gaps += [f"it has changed {result}" for result in outside.changed_caches()]
         gaps += [f"it has started the thread {each.name}" for each in threads]
         if gap := next(filter(None, gaps), ""):
             raise NotSaveable(gap)
