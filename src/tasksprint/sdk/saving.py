@@ -29,8 +29,11 @@ def save(scheduler: Scheduler) -> str:
     """Return the scheduler's state as JSON text.
 
     Raises:
-        CannotSave: An attribute has an unsupported type, or the state is too large or nested too deeply.
+        CannotSave: An attribute has an unsupported type, or the state is too large or nested too deeply. Or the
+            scheduler has state outside its attributes.
     """
+    if loss := scheduler._tasksprint.outside_loss():
+        raise CannotSave(f"the scheduler cannot be saved, because {loss}: keep its state in attributes of self")
     try:
         text = _state(scheduler)
     except RecursionError:

@@ -11,7 +11,7 @@ A saved state has `self.random`, the open tasks, the gathered groups and every a
 
 from __future__ import annotations  # `inspect.signature` would fail on the names that are imported only for types.
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.sdk import task_options
@@ -332,6 +332,7 @@ class _Inside:
         self.groups: dict[int, Group] = {}
         # Groups of gathered tasks from which `kill_task` has removed a task. They may now be ready for delivery.
         self.touched: list[Group] = []
+        self.outside_loss: Callable[[], str] = str  # See `OutsideState.loss`.
 
 
 def deliver(scheduler: Scheduler, event: dict[str, Any]) -> None:

@@ -37,12 +37,18 @@ def serve(kind: type[Scheduler]) -> None:
                 _save_or_restore(scheduler, message, writer)
 
 
-def create_scheduler(kind: type[Scheduler], seed: int, write: Callable[[str], None]) -> Scheduler:
+def create_scheduler(
+    kind: type[Scheduler], seed: int, write: Callable[[str], None], *, has_own_process: bool = True
+) -> Scheduler:
     """Instantiate a scheduler class. The scheduler outputs its decisions by calling `write` with lines of JSON."""
     scheduler = kind.__new__(kind)
     scheduler._tasksprint.seed = seed
     scheduler._tasksprint.answers = Answers(write)
     scheduler.__init__()  # type: ignore[misc]
+    if not kind.__module__.startswith("tasksprint."):  # The bundled schedulers keep all their state in attributes.
+        from tasksprint.sdk.outside_state import OutsideState
+
+        scheduler._tasksprint.outside_loss = OutsideState(kind, has_own_process=has_own_process).loss
     return scheduler
 
 

@@ -167,7 +167,7 @@ class SdkDecider:
         self._lines: list[str] = []
         with programs.failing():
             kind = programs.load_scheduler()
-            self._scheduler = scheduler_loop.create_scheduler(kind, seed, self._lines.append)
+            self._scheduler = scheduler_loop.create_scheduler(kind, seed, self._lines.append, has_own_process=False)
         self.ordered = kind.ordered
 
     def answer(self, events: Sequence[scheduler_program.ProtocolEvent]) -> list[bytes]:
