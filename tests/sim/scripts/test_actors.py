@@ -374,20 +374,25 @@ def test_a_retry_after_an_exception_makes_its_calls_again(simulate):
 
 
 @pytest.mark.slow
-def test_a_rerun_that_sends_other_arguments_fails_even_if_it_does_not_read_the_answer(simulate):
-    def script(ex):
-        def measure(counter):
-            now = time.time_ns()
-            counter.run(event, f"measured {now}")
+@pytest.mark.parametrize("reads", ["nothing", "another actor", "the same actor"])
+def test_a_rerun_may_send_other_arguments_unless_it_reads_a_further_answer_of_that_actor(simulate, reads):
+    def script(ex, reads):
+        def measure(metrics, other):
+            metrics.run(event, f"measured {time.time_ns()}")
             time.sleep(1)
             event("sent")
-            return counter.add(1).result()
+            sent = (metrics if reads == "the same actor" else other).add(1)
+            return 1 if reads == "nothing" else sent.result()
 
-        with pytest.raises(CallFailed, match=r"called Counter\.run with other arguments"):
-            ex.submit(measure, ex.actor(Counter)).result()
+        future = ex.submit(measure, ex.actor(Counter), ex.actor(Counter))
+        if reads == "the same actor":
+            with pytest.raises(CallFailed, match=r"called Counter\.run with other arguments"):
+                future.result()
+        else:
+            assert future.result() == 1
 
-    events = simulate(script, {"sent": crash("sent")}, slots=2)
-    assert (events.count("sent"), sum(each.startswith("measured") for each in events)) == (1, 1)
+    events = simulate(script, {"sent": crash("sent")}, slots=3, reads=reads)
+    assert events.count("sent") == 2 and len({each for each in events if each.startswith("measured")}) == 1
 
 
 @pytest.mark.parametrize("is_in_constructor", [True, False])

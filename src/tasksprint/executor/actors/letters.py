@@ -3,6 +3,10 @@
 The script records each letter under its sender and position (see `remote`). A sender that runs again must send the same
 letters, and gets the recorded answers, unless it has raised an exception (see `retries`). The record is in the script's
 memory, so it costs the coordinators nothing.
+
+Only the arguments may differ, as a measured duration does. The actor then keeps the first call. Its answers to this run
+would from then on disagree with what the run has sent, so they are replaced by an error, which matters only if it is
+read.
 """
 
 import io
@@ -67,6 +71,8 @@ class Letters:
         self.addresses: dict[str, Address] = {}
         self._records: dict[tuple[int, int], _Record] = {}
         self._retries = Retries()
+        # For a sender, one of its runs and an actor to which that has sent other arguments: the error in the answers.
+        self._disagreeing: dict[tuple[int, int, str], bytes] = {}
         self._answered: deque[_Record] = deque()
         self._answered_bytes = 0
         self.kills = 0  # The number of calls that were killed to break a cycle.
@@ -91,6 +97,7 @@ class Letters:
             return ActorFailed(f"a call of an actor is refused: {EARLIER}")
         if source is not None:
             source[0].batcher.calls_actors = True
+        reply = self._reply_for(letter, record, reply)
         if record is None:
             replies = [reply] if letter.kind == sending.CALL else None
             record = self._records[place] = _Record(content, len(self._records), replies=replies)
@@ -98,11 +105,19 @@ class Letters:
                 self._make(letter, record)
             elif letter.arguments:
                 self._note_unread(letter.sender, pickle.loads(letter.arguments))
-        elif record.content != content:
+        elif record.content[:2] != content[:2]:
             return CallFailed(self._difference(record.content, content))
         elif letter.kind == sending.CALL:
             self._replay(record, reply)
         return None
+
+    def _reply_for(self, letter: Letter, record: _Record | None, reply: Reply) -> Reply:
+        """Return `reply`, or one that sends an error if this run has given the actor other arguments than at first."""
+        key, content = (letter.sender, letter.run, letter.actor), (letter.actor, letter.method, letter.digest)
+        if record is not None and record.content[:2] == content[:2] and record.content != content:
+            self._disagreeing.setdefault(key, _pickled(True, CallFailed(self._difference(record.content, content))))
+        error = self._disagreeing.get(key)
+        return reply if error is None else lambda _: reply(error)
 
     def _replay(self, record: _Record, reply: Reply) -> None:
         if record.replies is not None:
