@@ -1,8 +1,10 @@
 """Stored code continues on a later Python. These tests need `python3.11` and `python3.15` on PATH."""
 
 import json
+import os
 import shutil
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ from tests.compat.releases import PROGRAMS, Installation, checkout
 from tests.waiting import wait_until
 
 import tasksprint
+from tasksprint.legacy.bytecode_0_7 import interpreters
 
 TODAY = "today"
 # The modules are compiled for only one Python.
@@ -336,3 +339,11 @@ def test_an_actor_takes_new_code_in_place_of_code_that_cannot_run(upgrade, is_ca
     restart = "ex.restart(shop := ex.get_actor('shop'), Shop)"
     write(upgrade, f"exec({top.replace('+= 1', '+= 10')!r})", start, restart, "print(shop.add().result())")
     assert upgrade.new.python("small.py").stdout == "11\n"
+
+
+def test_an_installation_counts_under_each_of_its_names(tmp_path, monkeypatch):
+    """pyenv and uv link `3.14` to a release, and the pickle of a dataclass has the path of `reprlib`."""
+    (alias := tmp_path / "alias").symlink_to(real := os.path.realpath(sys.base_prefix))
+    monkeypatch.setenv("PATH", f"{alias}/bin:{real}/bin")
+    found = interpreters.of_version.__wrapped__(f"3.{sys.version_info.minor}")
+    assert {str(alias), real} <= {each.ask("about")[2] for each in found}

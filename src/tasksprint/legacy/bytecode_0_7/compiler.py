@@ -26,8 +26,8 @@ _TOP_LEVEL_AWAIT = 0x2000
 _described: list[Any] = []  # This keeps each `id` from being reused.
 
 
-def about() -> tuple[str, str]:
-    return sys.executable, f"{sys.version_info.major}.{sys.version_info.minor}"
+def about() -> tuple[str, str, str]:
+    return sys.executable, f"{sys.version_info.major}.{sys.version_info.minor}", sys.base_prefix
 
 
 def compiled(text: str, file: str, flags: int, optimize: int, with_digests: bool) -> list[tuple[Any, ...]]:

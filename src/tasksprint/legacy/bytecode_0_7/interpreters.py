@@ -37,9 +37,12 @@ def _run(interpreter: Interpreter, request: bytes) -> Any:
 
 @cache
 def of_version(version: str) -> list[Interpreter]:
-    """Return an interpreter for each installation of a version, since its releases may compile differently."""
+    """Return an interpreter for each installation of a version, since its releases may compile differently.
+
+    One that a link gives a second name counts twice, because stored code has the paths of its standard library.
+    """
     answers = filter(None, (Interpreter(path, version).ask("about") for path in _paths(version)))
-    return list({os.path.realpath(it[0]): Interpreter(*it) for it in answers if it[1] == version}.values())
+    return list({prefix: Interpreter(path, found) for path, found, prefix in answers if found == version}.values())
 
 
 def _paths(version: str) -> list[str]:
@@ -52,4 +55,4 @@ def _paths(version: str) -> list[str]:
         *sorted(of_uv),
     ]
     paths = (os.path.join(folder, f"python{version}") for folder in folders)
-    return list({os.path.realpath(each): each for each in paths if os.access(each, os.X_OK)}.values())
+    return list(dict.fromkeys(each for each in paths if os.access(each, os.X_OK)))
