@@ -3,6 +3,7 @@
 from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint.basics.names import NO_SANDBOX
+from tasksprint.view.client_changes import JobInfo
 from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Adopt, Calls, DefineActor, NewRules, pack
 from tasksprint.view.state.records import Need
@@ -62,3 +63,11 @@ def test_a_guests_actor_waits_for_a_client_with_a_sandbox():
     safe = stage.join("safe")
     stage.tick("bare", "safe")
     assert safe.numbers() == [1]
+
+
+def test_a_client_is_told_which_jobs_are_those_of_guests():
+    stage = ViewHarness()
+    safe = stage.join("safe")
+    for job in (stage.submit("guests", is_guest=True), stage.submit("owners")):
+        stage.start(job, task(1))
+    assert safe.numbers(1) and [each.is_guest for each in safe.log if isinstance(each, JobInfo)] == [True, False]

@@ -4,13 +4,13 @@ import hashlib
 import os
 import shutil
 import socket
-import ssl
 import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from tests.private_index import site_certificates
 from tests.toy_packages import install, only_index, publish, served
 
 from tasksprint.executor.caller_code import archives
@@ -201,11 +201,7 @@ def use_only_pip_conf(monkeypatch, text):
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
 def test_the_index_and_the_certificate_in_pip_conf_are_used(lab, tmp_path, monkeypatch):
-    new = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={0} -keyout {0}.key -out {0}.pem"
-    signed = " -CA site.pem -CAkey site.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-    for command in (new.format("site"), new.format("mirror") + signed):
-        subprocess.run(command.split(), check=True, capture_output=True)
-    (tls := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)).load_cert_chain("mirror.pem", "mirror.key")
+    tls = site_certificates(tmp_path, "IP:127.0.0.1")
     publish(tmp_path / "mirror" / "onsite", "onsite", "1")
     with served(tmp_path / "mirror", tls) as url:
         use_only_pip_conf(monkeypatch, f"index-url = {url}\ncert = {tmp_path}/site.pem\n")

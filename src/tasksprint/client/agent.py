@@ -378,7 +378,7 @@ class Agent:
             self.soon()
             return
         environment = {**threads(effect.cores), **gpus.visible([self.config.gpus[each] for each in effect.gpus])}
-        environment[inheritance.OWNER] = effect.info.owner  # The sandbox shows the node only this user's data.
+        environment |= inheritance.of_user(effect.info.owner, is_guest=effect.info.is_guest)
         node = NodeProcess(
             self.input_copies.command(effect.info, folder),
             job=effect.info.job_id,

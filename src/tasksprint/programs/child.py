@@ -181,7 +181,10 @@ class ChildProcess:
             if _which(argv[0], where, variables["PATH"]) is None:
                 raise StartError(f"cannot start {argv[0]!r}: no such program")
             argv = self._sandbox.with_own_pid(argv) if self._needs_own_pid else argv
-            argv = self._sandbox.around(argv, folder, variables)
+            try:
+                argv = self._sandbox.around(argv, folder, variables)
+            except OSError as error:
+                raise StartError(f"cannot start {argv[0]!r}: cannot prepare its sandbox: {error}") from None
             self._hidden = hidden_paths(argv)
         passed = inheritance.descriptors(variables)
         try:

@@ -122,6 +122,6 @@ class SystemProcesses:
         are_gone = self._reaper.close()
         self._deadlines.close()
         self._memory_guard.close()
-        if self._sandbox is not None and self._sandbox.group is not None:
-            self._sandbox.group.close()
+        if self._sandbox is not None:
+            self._sandbox.close()
         return are_gone

@@ -5,26 +5,35 @@ and those of the job's user. A program also sees only its own processes. There a
 
 - KEYS hides only that. Elsewhere, a program can write wherever the daemon's account can.
 - BWRAP also makes the file system read-only, except for the job's directory and the temporary directory.
+
+In both, a guest's program also has a home and temporary directories of its own (`guest_files`), and gets the settings
+for the installer without their credentials (`guest_installer`).
 """
 
 import contextlib
 import glob
 import itertools
+import json
 import os
 import random
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tasksprint.basics.home import packages_folder
 from tasksprint.basics.names import user_folder_name
 from tasksprint.limits import RAM_DISK
 from tasksprint.programs.cgroup import Cgroup
 from tasksprint.programs.temporary_files import account_folder
-from tasksprint.sdk.inheritance import OWNER
+from tasksprint.sdk.inheritance import GUEST, INSTALLER, OWNER
+
+if TYPE_CHECKING:
+    from tasksprint.programs.guest_files import GuestFiles
+    from tasksprint.programs.index_relay import IndexRelay
 
 PROBE_TIMEOUT_S, PROBE_TRIES = 20, 5
 NONE, KEYS, BWRAP = KINDS = ("none", "keys", "bwrap")
@@ -32,6 +41,7 @@ BWRAP_OPTIONS = ["--die-with-parent", "--unshare-pid", "--cap-drop", "ALL"]
 # Root needs this to keep its user in a nested namespace, in which a worker shows the script's directory.
 ROOTS_OPTIONS = ["--cap-add", "CAP_SETFCAP"]
 HIDE, READ, WRITE = "--tmpfs", "--ro-bind", "--bind"
+PROTECT, REPLACE = "protect", "replace"  # For a guest: read-only unless it is hidden, and its own directory instead.
 # The device files of GPUs, which stay accessible inside the sandbox.
 DEVICES = ("/dev/nvidia*", "/dev/dri", "/dev/kfd")
 # The sockets of system services. They are hidden because they could be used to start programs outside the sandbox.
@@ -62,6 +72,7 @@ class Sandbox:
             remedy = "install bubblewrap, or" if sys.platform == "linux" else "it needs Linux, so"
             raise NoSandbox(f"there is no `bwrap` on this machine: {remedy} pass --sandbox none")
         self.group = group
+        self._relay: IndexRelay | None = None
         self._turns = itertools.count(random.randrange(len(PIDS)), PID_STEP)
         self._owner, self._hidden = Path(os.path.realpath(owner)), hidden
         self._argv = [program, *BWRAP_OPTIONS, *(() if os.geteuid() else ROOTS_OPTIONS), *_file_system(kind)]
@@ -81,10 +92,11 @@ class Sandbox:
             raise NoSandbox(f"`bwrap` does not work here ({reason}): allow user namespaces, or pass --sandbox none")
         self._per_user({})  # From now on, the account's scripts keep their temporary files where they are hidden.
 
-    def around(self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str]) -> list[str]:
+    def around(self, command: Sequence[str], folder: str | Path, environment: MutableMapping[str, str]) -> list[str]:
         """Wrap `command` to run in the sandbox. It starts in `folder`, a direct subdirectory of the job's directory.
 
-        `environment` names the job's user, so it must not contain variables that the job has chosen.
+        `environment` names the job's user, so it must not contain variables that the job has chosen. For a guest, its
+        settings for the installer are replaced, and OSError is raised if the guest's directories cannot be created.
         """
         folder = os.path.abspath(folder)
         per_user, shown = self._per_user(environment), [Path(folder).parent]
@@ -94,7 +106,27 @@ class Sandbox:
                 parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 (own := parent / user_folder_name(environment[OWNER])).mkdir(mode=0o700, exist_ok=True)
                 shown.append(own)
-        return [*self._argv, *self._mounts(per_user, shown), "--chdir", folder, "--", *command]
+        guest = self._for_guest(environment, shown) if GUEST in environment else None
+        return [*self._argv, *self._mounts(per_user, shown, guest), "--chdir", folder, "--", *command]
+
+    def close(self) -> None:
+        if self.group is not None:
+            self.group.close()
+        if self._relay is not None:
+            self._relay.close()
+
+    def _for_guest(self, environment: MutableMapping[str, str], shown: Iterable[Path]) -> GuestFiles:
+        # Most daemons never have a guest, and must start quickly.
+        from tasksprint.programs.guest_files import guest_files
+        from tasksprint.programs.guest_installer import guest_installer
+        from tasksprint.programs.index_relay import IndexRelay
+
+        self._relay = self._relay or IndexRelay()
+        installer = guest_installer(json.loads(environment.get(INSTALLER, "{}")), self._relay)
+        environment[INSTALLER] = json.dumps(installer.settings)
+        files = guest_files(self._owner, environment, installer.needed)
+        files.prepare([*shown, *map(Path, filter(None, map(environment.get, ("HOME", "TMPDIR"))))])
+        return files._replace(hidden=[*files.hidden, *installer.private])
 
     def with_own_pid(self, command: Sequence[str]) -> list[str]:
         """Return a command for `around` whose program gets a process id that is unique on this machine."""
@@ -106,26 +138,36 @@ class Sandbox:
         temporary = (account_folder(parent, create=True) for parent in (None, RAM_DISK))
         return [packages_folder(environment), *[copies] * copies.is_dir(), *filter(None, temporary)]
 
-    def _mounts(self, per_user: Iterable[Path] = (), shown: Iterable[Path] = ()) -> list[str]:
+    def _mounts(
+        self, per_user: Iterable[Path] = (), shown: Iterable[Path] = (), guest: GuestFiles | None = None
+    ) -> list[str]:
         """Return the `bwrap` arguments that hide private paths, and expose the parts that a program needs.
 
         Such paths can contain each other, and the innermost decides.
         """
-        # Python itself may be installed in a hidden directory.
-        options = dict.fromkeys(_real([sys.base_prefix, sys.prefix]), READ)
-        options |= dict.fromkeys(_real([*SERVICES, self._owner, *per_user, *self._hidden()]), HIDE)
-        options |= dict.fromkeys(_real(shown), WRITE)
+        own, readable, protected, private = guest or ({}, map(Path, [sys.base_prefix, sys.prefix]), (), ())
+        options = dict.fromkeys(_real(protected), PROTECT)
+        options |= dict.fromkeys(_real(readable), READ)  # Python itself may be installed in a hidden directory.
+        options |= dict.fromkeys(_real([*SERVICES, self._owner, *per_user, *self._hidden(), *private]), HIDE)
+        options |= dict.fromkeys(own, REPLACE) | dict.fromkeys(_real(shown), WRITE)
+        mounts: dict[Path, str] = {}
         arguments: list[str] = []
         covers: list[Path] = []
         for path, option in sorted(options.items()):
-            is_covered = next((options[each] for each in path.parents if each in options), WRITE) == HIDE
-            if option == WRITE or (option == READ and is_covered):
-                arguments += [option, str(path), str(path)]
+            above = next((mounts[each] for each in path.parents if each in mounts), WRITE)
+            is_covered = above in (HIDE, REPLACE)
+            if option in (WRITE, REPLACE):
+                arguments += [WRITE, str(own.get(path, path)), str(path)]
+            elif (option == READ and is_covered) or (option != HIDE and above == WRITE and guest):
+                arguments += [READ, str(path), str(path)]
             elif option == HIDE and not is_covered and os.path.isdir(path):
                 arguments += [HIDE, str(path)]
                 covers.append(path)
             elif option == HIDE and not is_covered and os.path.exists(path):
                 arguments += [READ, "/dev/null", str(path)]
+            else:
+                continue
+            mounts[path] = option
         # This comes last, because bubblewrap creates the mount points above. Without it, a program could write into a
         # cover, and the file would vanish with the program.
         return [*arguments, *(word for cover in covers for word in ("--remount-ro", str(cover)))]

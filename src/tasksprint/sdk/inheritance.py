@@ -36,6 +36,7 @@ INSTALLER = "TASKSPRINT_INSTALLER_ENVIRONMENT"
 # The descriptor of the pipe that an Executor's worker makes its standard output, since the first has the protocol.
 PRINTED = "TASKSPRINT_PRINTED_DESCRIPTOR"
 OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the program's job.
+GUEST = "TASKSPRINT_JOB_OF_GUEST"  # Set if that user is a guest (see `view.guests`).
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"
 GPU_VARIABLES = ("CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER")  # Only together do these identify GPUs.
@@ -44,6 +45,11 @@ THREADS = (  # The environment variables that stop numerical libraries from star
     "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
 )  # fmt: skip
+
+
+def of_user(owner: str, *, is_guest: bool) -> dict[str, str]:
+    """Return the variables by which a sandbox knows whose program it runs."""
+    return {OWNER: owner, GUEST: "1"} if is_guest else {OWNER: owner}
 
 
 def descriptors(environment: Mapping[str, str]) -> list[int]:

@@ -40,6 +40,7 @@ class JobInfo(Change, tag="job", frozen=True, gc=False):
     may_wait: bool | None = None
     supplied: str = ""  # See `operations.Supply`.
     homes: list[int] = []  # Legacy: this client's entry in `JobState.homes`.
+    is_guest: bool = False  # Whether its nodes get a guest's sandbox.
 
 
 class JobEnded(Change, tag="job_ended", frozen=True, gc=False):

@@ -125,6 +125,7 @@ class Rules:
 
     # --- Version 11 (release 0.8) ---
     keeps_declined_tasks: bool = _since(11)  # A named Executor's task waits if every client has declined it.
+    confines_guests: bool = _since(11)  # A client is told which jobs are those of guests.
     ends_errands: bool = _since(11)  # A named Executor's internal task for one client fails once that is gone.
     migrates_cache_entries: bool = _since(11)  # A cached call takes over the entry of one of its earlier keys.
     forgets_variables: bool = _since(11)  # An ended job keeps only the names of its variables.

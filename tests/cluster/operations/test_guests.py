@@ -1,4 +1,4 @@
-"""On machines without bubblewrap, only the cluster's owner runs programs, unless `--sandbox none` is given."""
+"""Guests run only in a sandbox, which keeps them from the daemon's account, unless `--sandbox none` is given."""
 
 import shutil
 
@@ -6,6 +6,8 @@ import pytest
 from tests.cli.by_hand import done_here
 from tests.cluster.running import script
 from tests.cluster.token_cluster import TokenCluster
+from tests.private_index import PASSWORD, private_index
+from tests.toy_packages import install, publish
 
 from tasksprint.wire import token as tokens
 
@@ -56,3 +58,66 @@ def test_each_worker_that_replaces_another_in_a_sandbox_has_a_new_process_id(tmp
         assert (
             script(tmp_path / "project", text, TASKSPRINT_HOME=cluster.environment["TASKSPRINT_HOME"]).stdout == "4\n"
         )
+
+
+LOOK = """
+import os, pathlib, sys
+
+def look(marker):
+    pathlib.Path.home().joinpath(marker).touch()
+    return pathlib.Path.home().joinpath("note").exists(), "dummy-password" in str(os.environ)
+"""
+CALLS = f"""{LOOK}
+def work(marker):
+    import named, sent
+    pathlib.Path("output").write_text(pathlib.Path("input").read_text() + named.VERSION + sent.VERSION)
+    return look(marker)
+
+if __name__ == "__main__":
+    import tasksprint
+    sys.path.append(os.path.abspath("../site-packages"))
+    with tasksprint.Executor("login", requirements=["named"]) as ex:
+        print(*ex.submit(work, sys.argv[1]).result(), pathlib.Path("output").read_text())
+"""
+SCHEDULER = f"""{LOOK}
+import tasksprint
+
+class Looking(tasksprint.Scheduler):
+    def init(self, args):
+        self.finish(look("of-scheduler"))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("bwrap"), reason="needs bubblewrap")
+def test_a_guests_programs_work_without_the_home_and_the_passwords_of_the_daemons(tmp_path):
+    for name in ("account", "temporary", "project"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "account" / "note").touch()
+    (project := tmp_path / "project").joinpath("input").write_text("b a b ")
+    (project / "scheduler.py").write_text(SCHEDULER)
+    publish(tmp_path / "wheels", "named", "1")
+    install(tmp_path / "site-packages", "sent", "2")
+    with private_index(tmp_path / "wheels") as port, TokenCluster(tmp_path) as cluster:
+        cluster.environment |= {
+            "TASKSPRINT_SANDBOX": "", "HOME": str(tmp_path / "account"), "TMPDIR": str(tmp_path / "temporary"),
+            "PIP_INDEX_URL": f"http://ann:{PASSWORD}@127.0.0.1:{port}/simple", "PIP_CONFIG_FILE": "/dev/null",
+        }  # fmt: skip
+        cluster.coordinator("a")
+        cluster.start("client", "client", "--slots", "1", "--listen", "127.0.0.1:0")
+        bob = {"TASKSPRINT_HOME": str(tmp_path / "bob")}
+
+        def command(*words):
+            done = done_here(*words, folder=project, environment=bob)
+            assert done.returncode == 0, done.stderr
+            return done.stdout + done.stderr
+
+        command("login", cluster.command("token", "--role", "submitter", "--user", "bob").strip())
+        assert script(project, CALLS, "of-guest", **bob).stdout == "False False b a b 12\n"
+        assert "3 words" in command("submit", "wordcount", "input", "--output", "counts")
+        assert "a\t1" in "".join(each.read_text() for each in (project / "counts").iterdir())
+        programs = ["--scheduler", "@python -m tasksprint.sdk scheduler.py scheduler", "--node", "true"]
+        assert "[false, false]" in command("submit", "--files", ".", *programs)
+        owners = script(project, CALLS, "of-owner", TASKSPRINT_HOME=cluster.environment["TASKSPRINT_HOME"])
+        assert owners.stdout == "True True b a b 12\n"
+    assert [each.name for each in (tmp_path / "account").glob("of-*")] == ["of-owner"]

@@ -534,7 +534,7 @@ class CoordinatorServer:
             owner=self,
             processes=self.processes,
             saved=saved,
-            environment={inheritance.OWNER: effect.spec.owner},
+            environment=inheritance.of_user(effect.spec.owner, is_guest=effect.spec.is_guest),
             answer_ms=self._timeouts.to_coordinator(limits.SCHEDULER_ANSWER_MS),
         )
         scheduler.start_ms = self._timeouts.to_coordinator(scheduler.start_ms)

@@ -31,7 +31,7 @@ def convert(state: ClusterState, before: Rules) -> None:
         errands.end_pointless(state)
     if not before.keeps_declined_tasks and state.rules.keeps_declined_tasks:
         homes_0_7.find(state)
-        for job in state.jobs.values():  # Their clients have withheld their declines so far.
+        for job in state.jobs.values():  # Their clients have withheld their declines so far, and know no guests.
             attempts.send_job_info(state, job)
     if not before.forgets_variables and state.rules.forgets_variables and state.next_job > 1:
         for job in state.jobs.values():

@@ -68,7 +68,7 @@ def job_info(state: ClusterState, job: JobState, client: Client) -> JobInfo:
     return JobInfo(
         job.number, job.job_id, spec.name, spec.node, spec.program, spec.seed, spec.values_bytes, bool(spec.caller),
         spec.owner, hosted, spec.belongs_to or spec.serves, may_wait(state, job), job.supplied,
-        job.homes.get(client.id, []),
+        job.homes.get(client.id, []), spec.is_guest and state.rules.confines_guests,
     )  # fmt: skip
 
 

@@ -15,7 +15,7 @@ import sys
 import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 _INDEXES = {"index-url": "UV_INDEX_URL", "extra-index-url": "UV_EXTRA_INDEX_URL", "find-links": "UV_FIND_LINKS"}
 _OTHERS = {
@@ -33,7 +33,7 @@ class ForUv(NamedTuple):
 def read(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the options that `pip install` would have."""
     parser = configparser.RawConfigParser(strict=False)
-    for path in _files_of_pip(environment):
+    for path in files_of_pip(environment):
         with suppress(configparser.Error, UnicodeError):
             parser.read(path)
     pairs = [pair for section in ("global", "install") if section in parser for pair in parser.items(section)]
@@ -74,7 +74,7 @@ def _certificates(options: Mapping[str, str], environment: Mapping[str, str]) ->
     return dict.fromkeys(names, "1") if has_store and environment.keys().isdisjoint(names) else {}
 
 
-def _files_of_pip(environment: Mapping[str, str]) -> list[str]:
+def files_of_pip(environment: Mapping[str, str]) -> list[str]:
     """Return pip's configuration files. A later one wins."""
     if (named := environment.get("PIP_CONFIG_FILE", "")) == os.devnull:
         return []
@@ -93,13 +93,27 @@ def _folders(environment: Mapping[str, str]) -> list[str]:
     return [*shared, environment.get("XDG_CONFIG_HOME") or f"{home}/.config"]
 
 
+def files_of_uv(environment: Mapping[str, str]) -> list[str]:
+    """Return uv's configuration files, other than a project's. An earlier one wins."""
+    if named := environment.get("UV_CONFIG_FILE"):
+        return [named]
+    folders = [] if environment.get("UV_NO_CONFIG") else [*reversed(_folders(environment)), "/etc"]
+    return [f"{each}/uv/uv.toml" for each in folders]
+
+
+def read_uv(environment: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Return the settings for `uv pip` of each of those files."""
+    found = []
+    for path in files_of_uv(environment):
+        with suppress(OSError, ValueError, TypeError), open(path, "rb") as file:
+            settings = tomllib.load(file)
+            found.append(settings | settings.get("pip", {}))
+    return found
+
+
 def _has_own_index(environment: Mapping[str, str]) -> bool:
     names = [name for name, value in environment.items() if name.startswith("UV_") and value]
-    folders = [] if environment.get("UV_NO_CONFIG") else ["/etc", *_folders(environment)]
-    for path in [environment.get("UV_CONFIG_FILE", ""), *(f"{each}/uv/uv.toml" for each in folders)]:
-        with suppress(OSError, ValueError), open(path, "rb") as file:
-            settings = tomllib.load(file)
-            names += [*settings, *settings.get("pip", ())]
+    names += (name for settings in read_uv(environment) for name in settings)
     return any(map(_INDEX_OF_UV.fullmatch, names))
 
 
