@@ -12,7 +12,7 @@ import pytest
 from tests.toy_packages import as_by_pip, install
 
 from tasksprint.deploy import host, ssh_lease
-from tasksprint.executor.caller_code import archives, script_packages
+from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.caller_code.requirements import provide
 from tasksprint.worker.packages import distributions, environments, file_digests, installer, pip_settings
@@ -59,7 +59,7 @@ def test_a_file_is_read_only_if_it_is_newer_than_the_installation_or_has_another
 def test_a_file_that_another_package_has_overwritten_is_not_the_users_edit(tmp_path):
     for name in ("vision", "headless"):
         as_by_pip(install(tmp_path, name, "1", code={"vision.py": f"EDITION = {name!r}"}), "linux_x86_64")
-    assert script_packages.digests(distributions.installed([str(tmp_path)])) == ({}, [])
+    assert file_digests.of_script(distributions.installed([str(tmp_path)])) == ({}, [])
 
 
 def test_a_shared_namespace_does_not_count_as_a_module_of_the_package(tmp_path):

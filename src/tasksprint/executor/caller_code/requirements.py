@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.defaults import DefaultRequirements
 from tasksprint.limits import MIB
+from tasksprint.worker.packages import file_digests
 from tasksprint.worker.packages.plan import PackagePlan, SentFile
 
 if TYPE_CHECKING:
@@ -99,7 +100,7 @@ def _of_script(store: archives.Store, room_bytes: int) -> PackagePlan:
 
     packages, copies = script_packages.installed(), {}
     origins = {name: url for name, each in packages.items() if (url := script_packages.origin(each)) is not None}
-    digests, edited = script_packages.digests(packages)
+    digests, edited = file_digests.of_script(packages)
     origins |= dict.fromkeys(edited, "")
     for size, name in sorted((script_packages.size_of(packages[it]), it) for it in origins if not origins[it]):
         package, record = packages[name], packages[name].record

@@ -6,12 +6,12 @@ import json
 import os
 import re
 import zipfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from tasksprint.pickling.module_locations import is_user_path
-from tasksprint.worker.packages import distributions, file_digests
+from tasksprint.worker.packages import distributions
 from tasksprint.worker.packages.distributions import Distribution
 from tasksprint.worker.packages.plan import Contents
 
@@ -34,26 +34,6 @@ def origin(package: Distribution) -> str | None:
         return None
     is_download = "archive_info" in found and "subdirectory" not in found
     return found["url"] if is_download and str(found.get("url")).startswith("http") else ""
-
-
-def digests(packages: Mapping[str, Distribution]) -> tuple[dict[str, str], list[str]]:
-    """Return the digests of the packages that can be compared by their files, and those that the user has edited.
-
-    The builds of a compiled package differ, so it is compared only if one of its modules has been edited.
-    """
-    found, edited = {}, []
-    for name, package in packages.items():
-        is_pure = file_digests.is_pure(package)
-        # conda and the distributions of Linux change files after they have been listed.
-        if is_pure or package.read("INSTALLER").strip() in ("pip", "uv"):
-            survey = file_digests.survey(package, "" if is_pure else ".py")
-            # Two packages may have the same file, as the editions of OpenCV do.
-            others = (each.files() for each in packages.values() if each is not package)
-            if survey.edited and survey.edited.difference(*others):
-                edited.append(name)
-            if is_pure or name in edited:
-                found[name] = (survey if is_pure else file_digests.survey(package)).digest
-    return found, edited
 
 
 def repeated_by(lines: Sequence[str]) -> dict[str, int]:

@@ -33,6 +33,7 @@ from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import link, routes
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import receiver
+from tasksprint.worker.packages import file_digests
 
 RIGHT_CLOCK = ("tasksprint", "asyncio", "concurrent")  # The packages that never read a wrong clock.
 
@@ -77,6 +78,7 @@ class _AsLocal:
 def main(setup: ScriptSetup) -> int:
     patch = Patch()
     _redirect_executors(setup, patch)
+    patch.set(file_digests, "of_script", lambda packages: ({}, []))  # All guests have the same files.
     patch.set(variables, "at_start", dict(os.environ).copy)  # The process was started as the simulator's fork server.
     patch.set(link, "encrypting", lambda *, dials: None)
     patch.set(routes, "is_enabled", lambda: False)

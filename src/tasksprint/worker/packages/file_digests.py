@@ -7,6 +7,7 @@ write it last. So a file is read only if it is newer than the RECORD, or has ano
 import hashlib
 import os
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -52,3 +53,23 @@ def survey(package: Distribution, suffix: str = "") -> Survey:
         if is_listed and actual != listed:
             edited.add(path)
     return Survey(hashlib.sha256("\n".join(sorted(lines)).encode()).hexdigest()[:32], edited)
+
+
+def of_script(packages: Mapping[str, Distribution]) -> tuple[dict[str, str], list[str]]:
+    """Return the digests of the packages that can be compared by their files, and those that the user has edited.
+
+    The builds of a compiled package differ, so it is compared only if one of its modules has been edited.
+    """
+    found, edited = {}, []
+    for name, package in packages.items():
+        is_portable = is_pure(package)
+        # conda and the distributions of Linux change files after they have been listed.
+        if is_portable or package.read("INSTALLER").strip() in ("pip", "uv"):
+            surveyed = survey(package, "" if is_portable else ".py")
+            # Two packages may have the same file, as the editions of OpenCV do.
+            others = (each.files() for each in packages.values() if each is not package)
+            if surveyed.edited and surveyed.edited.difference(*others):
+                edited.append(name)
+            if is_portable or name in edited:
+                found[name] = (surveyed if is_portable else survey(package)).digest
+    return found, edited
