@@ -13,6 +13,7 @@ which are loaded by name. Each subpackage implements one idea, for both the scri
 - `modules` compares the user's modules with the script's, and sets what differs.
 - `imports` repeats the script's imports in their order, guards the files meanwhile, and compares libraries.
 - `script_import` imports the script in a worker, for what cannot be copied.
+- `connections` compares the settings of connections to databases, for `modules` and `script_import`.
 - `reading` reads the script's code for all of these.
 
 A call carries a *table* with a definition and a version for each global that it can reach, and the changes to modules

@@ -17,6 +17,12 @@ def note(text: str, module: str = "", is_settled: Callable[[], bool] = bool) -> 
     _known.setdefault(text, (module, is_settled))
 
 
+def of_object(name: str, reason: str) -> str:
+    return (
+        f"{name} is not the same in the workers as in the script: {reason.removesuffix('.')}. Set it {IN_INITIALIZER}"
+    )
+
+
 def remaining() -> dict[str, str]:
     """Return the module that each difference concerns, by its text."""
     for text in [text for text, (_, is_settled) in list(_known.items()) if is_settled()]:

@@ -18,7 +18,7 @@ from tasksprint.mirror.copies.script import CHANGES, DIFFERENCES, Script
 from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.imports.imported_modules import ImportedModules, Imports
 from tasksprint.mirror.script_import.taken_globals import Source
-from tasksprint.pickling import call_inputs, notices, stored_code, unsendable
+from tasksprint.pickling import bytecode, call_inputs, notices, stored_code, unsendable
 from tasksprint.pickling.by_value import UnpicklableType
 from tasksprint.sdk import seeding
 from tasksprint.worker import settings
@@ -55,6 +55,7 @@ class MirrorReceiver:
 
     def load_table(self, needed: Mapping[str, Any], offered: Mapping[str, Any] | None) -> None:
         self.main.offer(offered or {})
+        self.main.hashes.guard("")  # The imports of modules may hash texts.
         source = self.main.source()
         if source and self._is_new and (source.is_needed or self._mark.exists()):
             self._import_script(source)
@@ -75,15 +76,18 @@ class MirrorReceiver:
                 raise refusals.refusal(text)
             if type(value := vars(self.main.module).get(name)) is unsendable.Unsendable:
                 raise refusals.marked(UnpicklableType(f"{unsendable.message_of(value)}. {unsendable.REMEDY}"))
-        self.has_changes = bool(digest or source)
+        self.main.guard_hashes()
+        self.has_changes = bool(digest or source or self.main.hashed().names)
 
     def _import_script(self, source: Source) -> None:
         """Undo the script's effects on the process, whose settings include them and the script's later changes."""
         self._is_new, restore_generators = False, seeding.save_states()
         with self._imported.working():
             code = stored_code.loads(source.code)  # This may delete files, which the import must not.
+        may_hash = self.main.hashed().names or "hash" in bytecode.names_in(code)
+        hashes = self.main.hashes.importing_script() if may_hash else nullcontext()
         try:
-            with self._imported.importing_script(), settings.preserved(), self._host.code.around_import():
+            with self._imported.importing_script(), settings.preserved(), self._host.code.around_import(), hashes:
                 self.main.imported.run(source, code)
         except (Exception, SystemExit) as error:
             if stored_code.is_foreign(source.code):  # The change of Python may be the cause, so the call waits.
@@ -150,12 +154,13 @@ class MirrorReceiver:
     def check_return(self) -> None:
         self.main.watched.check()
         self._imported.files.check()
-        caught = unsendable.take_error()
+        caught = unsendable.take_error() or self.main.hashes.take_error()
         if self._imported.imports.is_strict and (error := caught or differences.error()):
             raise refusals.marked(error)
 
     def advice(self, error: BaseException) -> str:
         unsendable.take_error()
+        self.main.hashes.take_error()
         return ""
 
     def freeze(self) -> None:

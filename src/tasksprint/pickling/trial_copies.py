@@ -138,6 +138,26 @@ def are_equal(own: Any, copy: Any) -> bool:
     return is_interchangeable(own, copy, budget=COMPARED_OBJECTS)
 
 
+def copy_of(value: Any) -> Any:
+    """Return what a pickle makes of a value, with the same functions and classes. `deepcopy` may keep more of it."""
+    kept: list[Any] = []
+
+    def number_of(part: Any) -> int | None:
+        if not issubclass(type(part), by_value.NAMED):
+            return None
+        kept.append(part)
+        return len(kept) - 1
+
+    Pickler(stream := io.BytesIO(), root=None, number_of=number_of).dump(value)
+    return _loaded(stream.getvalue(), kept)
+
+
+def _loaded(data: bytes, kept: list[Any]) -> Any:
+    unpickler = unpickling.Unpickler(io.BytesIO(data))
+    unpickler.persistent_load = kept.__getitem__  # type: ignore[method-assign]
+    return unpickler.load()
+
+
 def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
     """Return the path to some state that the copy of one of the parts of `root` lacks, or None.
 
@@ -172,10 +192,8 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         return stream.getvalue()
 
     def load(data: bytes) -> Any:
-        unpickler = unpickling.Unpickler(io.BytesIO(data))
-        unpickler.persistent_load = kept.__getitem__  # type: ignore[method-assign]
         try:
-            return unpickler.load()
+            return _loaded(data, kept)
         except Exception as error:
             raise pickle.UnpicklingError from error
 

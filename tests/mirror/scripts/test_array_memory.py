@@ -166,3 +166,30 @@ def test_an_attribute_that_the_copy_of_a_changed_array_loses_is_an_error(tmp_pat
     (tmp_path / "lab.py").write_text(start + "A = numpy.zeros(2).view(Length)\nA.unit = 'm'")
     with refused("its pickle leaves out .unit") if change.startswith("lab") else nullcontext():
         script(tmp_path, f"import lab, tasksprint\n{change}\ntasksprint.Executor(1).submit(lambda: lab.A).result()")
+
+
+SUBCLASS = """
+import numpy, tasksprint
+class Scaled(numpy.ndarray):
+    def __array_finalize__(self, source): self.scale = getattr(source, "scale", 1)
+SIGNAL = numpy.arange(4).view(Scaled)
+SIGNAL.scale = 1000
+ALL = {{"signal": SIGNAL[1:]}}
+def measure(): return int(SIGNAL[3]) * SIGNAL.scale, ALL["signal"].scale
+if __name__ == "__main__":
+    {line}
+    with tasksprint.Executor(1) as ex:
+        print(ex.submit(measure).result())
+"""
+
+
+@pytest.mark.parametrize(("line", "expected"), [("pass", 3000), ("SIGNAL.scale = 5", 15)])
+def test_an_array_of_a_subclass_gets_its_attributes_from_an_import(tmp_path, line, expected):
+    done = script(tmp_path, SUBCLASS.format(line=line))
+    assert (done.stdout, done.stderr) == (f"({expected}, 1000)\n", "")
+
+
+@pytest.mark.parametrize("line", ["numpy.add(SIGNAL, 1, out=SIGNAL)", "(lambda it: setattr(it, 'scale', 5))(SIGNAL)"])
+def test_a_change_to_it_that_the_import_lacks_is_an_error(tmp_path, line):
+    with refused("SIGNAL", "is different in a worker's import"):
+        script(tmp_path, SUBCLASS.format(line=line))

@@ -1,6 +1,7 @@
-"""A connection that the script has opened on first use needs an import of the script, or an initializer."""
+"""A worker opens a module's connection on first use, as the script has. Otherwise it needs an initializer."""
 
 import textwrap
+from contextlib import nullcontext
 
 import pytest
 from tests.cluster.running import script
@@ -207,9 +208,12 @@ def test_a_connection_that_the_script_has_opened_in_a_global_is_an_error(tmp_pat
     assert "cannot be pickled" in done.stdout
 
 
+NOT_RECOGNIZED = ["singleton", "by_pid", "by_pid_closing"]
+
+
 @pytest.mark.parametrize("kind", IN_MODULES)
-def test_a_modules_connection_that_the_guarded_code_has_opened_is_an_error(tmp_path, kind):
-    with refused("lab.", "initializer"):
+def test_a_worker_opens_a_modules_connection_on_its_own_first_use(tmp_path, kind):
+    with refused("lab.", "initializer") if kind in NOT_RECOGNIZED else nullcontext():
         ask_module(tmp_path, IN_MODULES[kind])
 
 

@@ -38,9 +38,10 @@ from tasksprint.mirror.copies.global_warnings import GlobalWarnings
 from tasksprint.mirror.copies.lenders import HELD, value_of
 from tasksprint.mirror.copies.sent_globals import Checked, Global
 from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
+from tasksprint.mirror.reading.connection_settings import GlobalConnections
 from tasksprint.mirror.script_import import script_source
 from tasksprint.mirror.script_import.imported_globals import is_as_imported, is_generated
-from tasksprint.mirror.script_import.taken_globals import state_of
+from tasksprint.mirror.script_import.taken_globals import arrays_in, state_of
 from tasksprint.pickling import by_value, effects, forms, layout, sentinels, trial_copies
 from tasksprint.pickling.blobs import SIMPLE
 from tasksprint.pickling.layout import MISSING
@@ -66,7 +67,7 @@ class GlobalVersions:
         self.set_by_initializer: set[str] = set()
         self.replaced_by_initializer: set[str] = set()  # Those of them that it assigns without reading them first.
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
-        self._serials = itertools.count(1)
+        self._serials, self._connections = itertools.count(1), GlobalConnections()
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
@@ -148,6 +149,8 @@ class GlobalVersions:
         found = Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
         found.marks = forms.marks_in(made.data)
         found.is_doubtful, found.flaws.state = is_generated(value), state_of(value) if is_partial else ""
+        if is_partial:
+            found.flaws.connections = self._connections.settings_in(value, self._snapshots.read_script())
         found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return found
 
@@ -271,7 +274,8 @@ class GlobalVersions:
             found.pickled.names.update(named_nans.used_by(found.pickled) if nans else ())
             found.pickled.assigned |= whole.assigned
         samples = {type(each): each for _, each in objects.values()}.values()
-        found.flaws.hashed = [type(it) for it in stored_hashes.among(samples) if id(it) in subject.memo.copy()]
+        hashed = stored_hashes.among(samples, is_local=self._owner.is_local)
+        found.flaws.hashed = [type(it) for it in hashed if id(it) in subject.memo.copy()]
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         found.is_code = is_named and bool(name_in(sys.modules["__main__"], value))
@@ -344,6 +348,7 @@ class GlobalVersions:
         in_order = (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
         try:
             found.flaws.loss = trial_copies.first_loss(subject.value, in_order)
+            found.flaws.arrays = () if found.flaws.loss is None else arrays_in(subject.value)
         except pickle.UnpicklingError:
             found.is_doubtful = True
 

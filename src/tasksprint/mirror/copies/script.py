@@ -11,7 +11,6 @@ import pickle
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from copy import deepcopy
 from functools import partial
 from itertools import islice
 from types import CodeType, FunctionType, ModuleType
@@ -22,9 +21,10 @@ from tasksprint.mirror import differences
 from tasksprint.mirror.copies.early_instances import EarlyInstances
 from tasksprint.mirror.copies.initializer_stores import InitializerStores
 from tasksprint.mirror.copies.script_classes import ScriptClasses
+from tasksprint.mirror.copies.text_hashes import HASHED, PROBE, Hashed, TextHashes, have_same_texts
 from tasksprint.mirror.script_import.imported_script import ImportedScript
 from tasksprint.mirror.script_import.taken_globals import SOURCE, Source
-from tasksprint.pickling import blobs, by_value, call_inputs, layout, unpickling, unsendable
+from tasksprint.pickling import blobs, by_value, call_inputs, layout, trial_copies, unpickling, unsendable
 from tasksprint.pickling.shared_memory import WATCHED, WatchedCopies
 from tasksprint.pickling.unsendable import Unsendable
 from tasksprint.worker.caller_code.main import FALLBACK_BYTES, current_main, name_in
@@ -77,7 +77,7 @@ class Script:
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
         self.imported = ImportedScript(self.module, self.classes, self.source)
         self.initializer_stores = InitializerStores(vars(self.module), self._is_from_script)
-        self.watched = WatchedCopies()
+        self.watched, self.hashes = WatchedCopies(), TextHashes()
         # Keeps parts of incomplete copies alive, because their `__del__` could delete the script's temporary files.
         self._finalizable: list[Any] = []
         self._depth = 0  # The number of definitions that are being loaded.
@@ -99,6 +99,9 @@ class Script:
     def update(self, names: Iterable[str]) -> None:
         """Load those of the offered globals that are new to this process, or that the caller has changed."""
         waiting, postponed = [*names][::-1], set[tuple[str, str]]()
+        for name in self.hashed().importable if self.hashes.is_in_import else ():
+            if not (self.is_frozen or self.imported.has_taken(name, vars(self.module).get(name))):
+                self._loaded.pop(name, None)  # An earlier call that does not use `hash` may have got a copy.
         while waiting:
             definition = self._table[name := waiting.pop()]
             if name.startswith((CHANGES, "$script.")) or self._is_loaded(name):
@@ -165,6 +168,8 @@ class Script:
             if not issubclass(type(taken), type) and name == top:
                 self._compare_with_copy(name, taken)
             return taken
+        if self.hashes.is_in_import and name in self.hashed().importable and self._take_hashed(name):
+            return self._loaded[name][1]
         try:
             value = self._load(name)
             return taken if type(value) is Unsendable and (taken := self._take(name)) is not layout.MISSING else value
@@ -210,18 +215,38 @@ class Script:
         return value
 
     def _compare_with_copy(self, name: str, imported: Any) -> None:
-        """Note a difference if an imported global lacks something that even its copy has."""
+        """Note a difference if an imported global lacks something that even its copy has. Both go through a pickle."""
         from tasksprint.pickling.copy_check import lost_state
 
-        unpickler, lost = self.open(self._table[name]), []
-        unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
+        lost = []
         with suppress(Exception):  # It may lie inside another such part, which has been compared instead.
-            lost = lost_state(unpickler.load(), deepcopy(imported))
+            lost = lost_state(self._copy_of(name), trial_copies.copy_of(imported))
         if lost:
             differences.note(
                 f"{name}{lost[0]} is different in a worker's import of the script, and a copy of {name!r} would be "
                 f"incomplete: create it in a module, or {differences.IN_INITIALIZER}"
             )
+
+    def _copy_of(self, name: str) -> Any:
+        unpickler = self.open(self._table[name])
+        unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
+        return unpickler.load()
+
+    def hashed(self) -> Hashed:
+        """Return the globals of the current call that depend on hashes which are different here."""
+        found = Hashed(*self._entry(HASHED)) if HASHED in self._table else None
+        return found if found and found.probe != hash(PROBE) else Hashed(0, (), ())
+
+    def _take_hashed(self, name: str) -> bool:
+        """Take a global from the import, unless that has built it from other texts, such as random ones."""
+        imported = self.imported.value(name)
+        is_same = imported is not layout.MISSING and have_same_texts(self._copy_of(name), imported)
+        return is_same and self._take(name) is not layout.MISSING
+
+    def guard_hashes(self) -> None:
+        """Call this when the table has been loaded."""
+        copies = (it for it in self.hashed().names if not self.imported.has_taken(it, vars(self.module).get(it)))
+        self.hashes.guard(next(copies, ""))
 
     def source(self) -> Source | None:
         """Return the script that has come with the current call."""

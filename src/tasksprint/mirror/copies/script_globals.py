@@ -16,7 +16,7 @@ import xxhash
 
 from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
-from tasksprint.mirror.copies import named_nans, script, stored_hashes
+from tasksprint.mirror.copies import hashed_globals, named_nans, script, stored_hashes, text_hashes
 from tasksprint.mirror.copies.global_versions import DELETED, GlobalVersions
 from tasksprint.mirror.copies.global_warnings import GlobalWarnings
 from tasksprint.mirror.copies.lenders import HELD, value_of
@@ -88,7 +88,10 @@ class ScriptGlobals:
         used = {name: it for name, it in needed.items() if name not in versions.replaced_by_initializer}
         taken = taken_whole(used)
         is_wanted = self._snapshots.may_need_script
-        if source := source_entry(needed, taken, is_wanted=is_wanted, initializes=initializes):
+        if hashed := hashed_globals.among(needs, used, self._snapshots):
+            optional[text_hashes.HASHED] = versions.entry(text_hashes.HASHED, plain(tuple(hashed)))
+        importable = set(hashed.importable if hashed and not stored_hashes.is_seed_shared(self._owner.is_local) else ())
+        if source := source_entry(needed, taken, importable, is_wanted=is_wanted, initializes=initializes):
             optional[SOURCE] = versions.entry(SOURCE, source)
         if lacking := sorted({*_lacking(needs, used, taken)}):
             optional[script.DIFFERENCES] = versions.entry(script.DIFFERENCES, plain(lacking))

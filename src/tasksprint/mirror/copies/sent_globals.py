@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from msgspec import Struct, field
 
 from tasksprint.executor.pickling.pickles import Pickled
+from tasksprint.mirror.connections import Setting
 from tasksprint.mirror.copies import seals
 from tasksprint.mirror.copies.definitions import Parts
 from tasksprint.pickling.forms import Form
+from tasksprint.pickling.layout import Route
 
 
 class _Flaws(Struct):
@@ -16,9 +18,11 @@ class _Flaws(Struct):
 
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     loss: str | None = None  # The path to some state that its pickle leaves out.
+    arrays: Sequence[Route] = ()  # With a loss, the result of `taken_globals.arrays_in`.
     changed_cache: tuple[str, bool] | None = None  # The result of `LostChanges.among` for it.
     hashed: Sequence[type] = ()  # The classes whose instances in it have stored the script's hash of a text.
     state: str = ""  # For a placeholder, what `taken_globals.state_of` returned when it was made.
+    connections: Sequence[tuple[Route, list[Setting]]] = ()  # Those among its placeholders, with their settings.
 
 
 class Global(Struct, eq=False):

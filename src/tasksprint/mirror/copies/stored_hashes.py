@@ -3,9 +3,8 @@
 The hash of a text is different in a worker, so a set or a dict does not find an equal instance that a call creates.
 Computing it again would only move the fault, because a call's arguments have the script's hash too.
 
-A call raises if its functions or classes create other instances by the name of the class. Anything else
-that the script builds with `hash`, such as a Bloom filter, gives wrong answers, unless the script
-runs with PYTHONHASHSEED=0, as workers do.
+A call raises if its functions or classes create other instances by the name of the class. `text_hashes` covers
+anything else that the script builds with `hash`, such as a Bloom filter.
 """
 
 import os
@@ -16,14 +15,22 @@ from itertools import islice, permutations
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.executor.caller_code.variables import at_start
 from tasksprint.mirror.copies.hashed_cycles import HASH_MIN, is_hashed
+from tasksprint.mirror.copies.text_hashes import has_text
 from tasksprint.pickling import bytecode, effects, layout
 
 FIELDS_MAX = 5  # A stored hash is compared with that of every tuple of the first this many constant attributes.
 
 
-def among(values: Iterable[Any]) -> list[Any]:
-    if os.environ.get("PYTHONHASHSEED", "").isdigit():  # Local workers inherit it.
+def is_seed_shared(is_local: bool) -> bool:
+    """Return whether texts have the script's hashes in the workers, which have the seed 0 unless they inherit one."""
+    seed = os.environ.get("PYTHONHASHSEED", "") if is_local else "0"
+    return seed.isdigit() and seed == at_start().get("PYTHONHASHSEED")  # Setting it later does not affect the script.
+
+
+def among(values: Iterable[Any], *, is_local: bool) -> list[Any]:
+    if is_seed_shared(is_local):
         return []
     return [each for each in values if is_hashed(type(each)) and _has_hash_of_text(each)]
 
@@ -43,13 +50,7 @@ def _has_hash_of_text(value: Any) -> bool:
     constants = (it for it in fields.values() if layout.is_atom(it) or type(it) is frozenset or _is_member(it))
     first = [*islice((it for it in constants if it not in stored), FIELDS_MAX if stored else 0)]
     tuples = (it for count in range(len(first)) for it in permutations(first, count + 1))
-    return any(hash(each) in stored and _has_text(each) for each in (*first, *tuples))
-
-
-def _has_text(value: Any) -> bool:
-    if type(value) in (tuple, frozenset):
-        return any(map(_has_text, value))
-    return _is_member(value) or (type(value) in (str, bytes) and bool(value))
+    return any(hash(each) in stored and has_text(each) for each in (*first, *tuples))
 
 
 def _is_member(value: Any) -> bool:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from tasksprint.executor.caller_code.imported_code import code_on_disk
 from tasksprint.mirror.differences import IN_INITIALIZER
 from tasksprint.mirror.imports import library_stores
+from tasksprint.mirror.imports.first_uses import assigned_by
 from tasksprint.mirror.imports.module_uses import ModuleUses
 from tasksprint.mirror.modules.module_snapshots import ModuleSnapshots
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
@@ -58,7 +59,8 @@ def flags_in(snapshots: ModuleSnapshots, modules: Iterable[str]) -> dict[Any, st
             for setup in islice(_unrepeated(function, unsendable), 1):
                 text = f"the script has run the one-time setup in {module}.{name}, whose {setup} does not reach the "
                 text += f"workers: call it {IN_INITIALIZER}"
-                found |= dict.fromkeys(_changed_by(function), "" if (module, name) in repeated else text)
+                fields = (it for each in function.effects for it in assigned_by(function, each))
+                found |= dict.fromkeys(fields, "" if (module, name) in repeated else text)
     return found
 
 
@@ -70,15 +72,6 @@ def _unrepeated(function: Code, unsendable: Container[Any]) -> Iterator[str]:
             yield from (f"use of {top}.{name}" for top, name in uses.unrepeated if top in REGISTRIES)
         elif effect.action == effects.ASSIGNS and effect.path[1:] and effect.path[-2] in unsendable:
             yield f"change to {effects.name_of(effect.path[-2])}"
-
-
-def _changed_by(function: Code) -> Iterator[Any]:
-    """Yield the globals, attributes and keys that a function assigns, and the sets to which it adds."""
-    for action, path, *_ in function.effects:
-        if action == effects.ASSIGNS and (path[1:] or path[0] not in function.local_variables):
-            yield path[-1]
-        elif action == effects.DROPS and path[1:] and path[-1] == "add":
-            yield path[-2]
 
 
 def _calls(script: ScriptCode, past: Iterable[tuple[Code, effects.Effect]]) -> Iterator[Setup]:

@@ -19,7 +19,7 @@ from tasksprint.executor.caller_code.sender import installing_source
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.mirror.differences import IN_INITIALIZER
-from tasksprint.mirror.imports import library_setters, missing_setups
+from tasksprint.mirror.imports import first_uses, library_setters, missing_setups
 from tasksprint.mirror.imports.imported_modules import FIRST, KEPT, PACKAGES, START, Imports, install
 from tasksprint.mirror.imports.missing_setups import Setup
 from tasksprint.mirror.imports.repeated_imports import cycle_starts, needed_first, repeated_imports
@@ -43,6 +43,7 @@ class ScriptImports:
         self._repeated: dict[str, set[str]] = {}
         self._settings: dict[str, bytes] = {}
         self._setups: list[Setup] = []  # What the script had done to libraries at its first call.
+        self._first_uses: list[first_uses.FirstUse] = []
         self._seen: tuple[object, int] = (None, -1)  # The script's code and the snapshot's version at the last update.
 
     def update(self, needed: set[str]) -> bool:
@@ -72,6 +73,9 @@ class ScriptImports:
             paths = snapshots.script.uses.intercepted if self._seen[0] is None else {}
             libraries = sorted((settings.LIBRARIES & sys.modules.keys() | paths.keys()) - self._settings.keys())
             self._settings |= {name: self._pickled_settings(name, paths.get(name, ())) for name in libraries}
+        self._first_uses = first_uses.among(snapshots, modules.pinned)
+        blank = {(each.function.scope["__name__"], it) for each in self._first_uses for it in each.fields}
+        self.hints = self.hints._replace(first_uses=blank)
         snapshots.may_need_script |= self._may_need_script()
         self._seen = (script_version, snapshots.version)
         return has_new_code or before != (snapshots.version, self._repeated, len(self._settings))
@@ -94,6 +98,7 @@ class ScriptImports:
         sent = (it.__code__ for it in map(namespace.get, snapshots.sent_globals) if type(it) is FunctionType)
         names = {name for code in sent if not effects.flags_of(code) for name in bytecode.names_in(code)}
         names.update(it for module, it in snapshots.initializer_names if module != "__main__")
+        names.update(function for each in self._first_uses for _, function in each.registrations)
         setups = [*self._setups, *missing_setups.of_unsent_modules(snapshots.script, self.modules.pinned)]
         repeated_in = {it.home for it in setups if it.function in names}
         self.hints = self.hints._replace(repeated_in=repeated_in)

@@ -19,13 +19,15 @@ from tasksprint.executor.caller_code.imported_code import code_on_disk
 from tasksprint.executor.pickling.library_objects import Place, place_of
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
+from tasksprint.mirror.connections import is_connection
+from tasksprint.mirror.copies.stored_hashes import is_seed_shared
 from tasksprint.mirror.imports.module_uses import ModuleUses
 from tasksprint.mirror.modules import cache_changes, object_hints, watches
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.array_memory import placements
 from tasksprint.mirror.modules.module_objects import Described, ModuleObjects
 from tasksprint.mirror.modules.object_graph import Hints, Intent, Record, Snapshot
-from tasksprint.mirror.reading import script_code
+from tasksprint.mirror.reading import connection_settings, hash_flow, script_code
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
 from tasksprint.pickling import blobs, bytecode, effects, layout, transient
 from tasksprint.pickling.by_value import NAMED, makers_of
@@ -48,6 +50,7 @@ class ModuleSnapshots:
         self.may_need_script = False  # Whether each call brings the script, in case a worker must import it.
         self._initializer: object = None
         self.initializer_names: set[tuple[str, str]] = set()  # The names in those, each after its module.
+        self.hashed_by_initializer: set[tuple[str, str]] = set()  # See `ScriptCode.hashed_globals`.
         # The proxies on which those call a method that can raise, and the attributes that they assign in user modules.
         self._initialized: set[Place | None] = set()
         self._lost_changes = cache_changes.LostChanges()
@@ -75,6 +78,7 @@ class ModuleSnapshots:
         self.initializer_names = {(each.scope["__name__"], name) for each in codes for name in each.code.co_names}
         self.initializer_names.add(("", getattr(getattr(initializer, "func", initializer), "__name__", "")))
         self._lost_changes.note_initializer(codes)
+        self.hashed_by_initializer = hash_flow.hashed_globals(codes[:1])
         (uses := ModuleUses()).add_changes_by(codes)
         self._initialized.update(each for each in uses.assigned if may_be_user_module(each.module))
         calls = (code.objects_on(each.path)[-2:] for code in codes for each in code.effects if each.is_for_effect)
@@ -94,6 +98,18 @@ class ModuleSnapshots:
 
     def unsendable_names(self) -> set[Any]:
         return {it.record.step for it in self._base.values() if it.record.kind == graph.OPAQUE}
+
+    def unsendable_by_name(self) -> dict[Any, list[Any]]:
+        """Return the objects that cannot be sent, under each global, attribute and key on the way to them."""
+        found, nodes = dict[Any, list[Any]](), self._objects.nodes
+        for number, (kind, *_, content, _, _, _) in (
+            (it, each.record) for it, each in self._base.items() if it in nodes
+        ):
+            node = nodes[number]
+            while node.parent in nodes and (kind == graph.OPAQUE or (kind, content) == (graph.OBJECT, None)):
+                found.setdefault(node.step, []).append(nodes[number].value)
+                node = nodes[node.parent]
+        return found
 
     # --- For the script's globals ---
 
@@ -125,6 +141,11 @@ class ModuleSnapshots:
             self._linked[name] = list(found.values())
             self._refresh(self._linked[name], is_deep=True)
         return found
+
+    def read_script(self) -> script_code.ScriptCode:
+        """Return `script`, brought up to date."""
+        self._cover(has_modules=False)
+        return self.script
 
     def changed_caches(self, values: Iterable[Any]) -> dict[Any, tuple[str, bool]]:
         return self._lost_changes.among(values, self.script, self._objects.numbers)
@@ -173,6 +194,8 @@ class ModuleSnapshots:
         maps = [(it, each) for it, each in opaque if updated_file(each) and (id(each), None) in script.assigned_fields]
         incomplete = (it for it, each in records.items() if each.kind >= graph.LEAF and not each.is_whole)
         rows = {number: found for number, each in opaque if (found := transient.rows_in_memory(each))}
+        links = {it: nodes[it].value for it in records if it in nodes and is_connection(type(nodes[it].value))}
+        blank = {step for _, step in known.first_uses}
         flags: dict[str, set[Any]] = {}
         for each in (it for it in self._of_initializer if not effects.accumulates(it.code)):
             flags.setdefault(each.scope["__name__"], set()).update(effects.flags_of(each.code))
@@ -183,7 +206,7 @@ class ModuleSnapshots:
             set_up_early={
                 it for it in incomplete if not self._objects.may_be_changed(nodes[it], script.guarded_fields)
             },
-            hashing={name for name in modules if _hashes_at_import(name, script.hashing_functions)},
+            hashing={name for name in modules if _hashes_at_import(name, script.hashing_functions, self._owner)},
             initialized={step for each in stores for step in each.path},
             flags=flags,
             rows={number: len(each) for number, each in rows.items()},
@@ -200,6 +223,9 @@ class ModuleSnapshots:
             unshared=object_hints.unshared_in(rebound, nodes),
             arrays=placements({it: nodes[it].value for it in parts.values()}),
             written_maps={it: digest_of_map(each) for it, each in maps},
+            connections=dict(
+                zip(links, connection_settings.settings_of([*links.values()], script, blank), strict=True)
+            ),
         )
         if self._owner and self._owner.is_local:
             written = {name: value for name, value in os.environ.copy().items() if name in script.written}
@@ -360,9 +386,9 @@ def _has_hook(value: Any) -> bool:
     return issubclass(type(value), type) and any(may_be_user_module(str(it.__module__)) for it in makers_of(value))
 
 
-def _hashes_at_import(module: str, functions: set[str]) -> bool:
+def _hashes_at_import(module: str, functions: set[str], owner: Owner | None) -> bool:
     """Return whether a module's import calls `id`, or `hash` with another seed than a worker's."""
-    names = {"id"} if os.environ.get("PYTHONHASHSEED", "").isdigit() else {"id", "hash"}
+    names = {"id"} if is_seed_shared(bool(owner and owner.is_local)) else {"id", "hash"}
     if (code := code_on_disk(module)) is None or (names | functions).isdisjoint(bytecode.names_in(code)):
         return False
     top = Code(code, vars(sys.modules[module]))

@@ -19,7 +19,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.legacy.worker.mirror_0_6 import KeptGlobals
-from tasksprint.mirror import differences
+from tasksprint.mirror import connections, differences
 from tasksprint.mirror.copies import initializer_stores
 from tasksprint.mirror.imports.import_effects import ImportEffects
 from tasksprint.mirror.imports.unsent_receivers import MissingReceivers
@@ -57,6 +57,7 @@ class ModuleState:
         self.legacy: KeptGlobals | None = None
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._initialized = InitializedFields(own)
+        self._connections: set[int] = set()  # Those that have been compared.
         self._buildable: set[int] = set()
         self._proxies: set[int] = set()  # Libraries' proxies, whose cached values a change can make stale.
         self._failed_imports: dict[str, str] = {}
@@ -103,6 +104,11 @@ class ModuleState:
     def end_comparison(self) -> None:
         """Call this when all imported modules have been compared."""
         self._receivers.compare()
+        for number in (self._records.hints.connections.keys() & self._objects.keys()) - self._connections:
+            self._connections.add(number)
+            settings = self._records.hints.connections[number]
+            if lacking := connections.lacking(settings, self._objects[number], has_script=self.has_script):
+                self._records.report(number, None, *lacking)
         self._initialized.note_new()
 
     @contextmanager
@@ -546,6 +552,13 @@ class ModuleState:
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         """Return whether a field keeps the worker's value `own`, although the script has another."""
+        first_uses = self._records.hints.first_uses
+        if (
+            first_uses
+            and self._is_unset_flag(holder, step, own)
+            and (self._records.route_of(holder)[0], step) in first_uses
+        ):
+            return True
         if step in self._records.hints.setup_flags and self._is_unset_flag(holder, step, own):
             if not (text := self._records.hints.setup_flags[step]):
                 return True

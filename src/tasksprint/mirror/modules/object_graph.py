@@ -162,6 +162,8 @@ class Hints(NamedTuple):
     unshared: Collection[int] = ()  # Their parts that have no other holder.
     arrays: Mapping[int, tuple[Any, ...]] = {}  # The fields of each array's `Placement`.
     written_maps: Mapping[int, bytes] = {}  # The digest of each `numpy.memmap` into which it may have written.
+    connections: Mapping[int, Sequence[tuple[str, int]]] = {}  # The settings of each. See `mirror.connections`.
+    first_uses: Collection[tuple[str, Step]] = ()  # The fields that a module sets on first use, each after its name.
 
 
 class Records:
@@ -216,8 +218,7 @@ class Records:
         if self._postponed is not None:
             self._postponed.append((number, step, reason, is_settled))
             return
-        name, reason = self.describe(number, step), reason.removesuffix(".")
-        text = f"{name} is not the same in the workers as in the script: {reason}. Set it {differences.IN_INITIALIZER}"
+        text = differences.of_object(self.describe(number, step), reason)
         differences.note(text, str(self.route_of(number)[0]), is_settled)
 
     @contextmanager

@@ -9,7 +9,7 @@ from inspect import CO_OPTIMIZED, getattr_static
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.pickling import effects
+from tasksprint.pickling import bytecode, effects
 from tasksprint.pickling.effects import Effect, Path
 from tasksprint.pickling.layout import MISSING, FrozenDict, global_at
 from tasksprint.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
@@ -45,6 +45,22 @@ class Code:
     def definitions(self) -> dict[str, Effect]:
         return effects.definitions(self.code, self.scope.get("__package__") or "")
 
+    @cached_property
+    def _texts(self) -> dict[int, list[str]]:
+        found: dict[int, list[str]] = {}
+        for step in (it for it in bytecode.steps_of(self.code) if it.opname == "LOAD_CONST"):
+            if type(step.argval) is str and step.positions:
+                found.setdefault(step.positions.lineno or 0, []).append(step.argval)
+        return found
+
+    def texts_of(self, call: Effect) -> list[str]:
+        """Return the strings in the lines of a call, such as the parts of an f-string, and those that it is given."""
+        given = (self.value_of(each) for each in call.arguments if isinstance(each[0], str))
+        return [
+            *(it for line in call.lines for it in self._texts.get(line, ())),
+            *(it for it in given if type(it) is str),
+        ]
+
     @property
     def key(self) -> tuple[Any, ...]:
         """Identifies a function with its arguments. It includes the globals, since two modules may have equal code."""
@@ -65,9 +81,14 @@ class Code:
 
     def without_aliases(self, path: Path) -> Path:
         """Return a path with what its variable is first assigned in place of that variable."""
-        while (first := self.definitions.get(path[0])) and first.action == effects.ASSIGNS:
-            path = first.arguments[0] + path[1:]
-        return path
+        return self.spellings(path)[-1]
+
+    def spellings(self, path: Path) -> list[Path]:
+        """Return a path, and each one on the way to `without_aliases`."""
+        found = [path]
+        while (first := self.definitions.get(found[-1][0])) and first.action == effects.ASSIGNS:
+            found.append(first.arguments[0] + found[-1][1:])
+        return found
 
     def callee(self, call: Effect) -> Code | None:
         """Return the function that a call runs, with its arguments."""

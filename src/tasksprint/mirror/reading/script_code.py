@@ -27,6 +27,7 @@ from tasksprint.executor.caller_code.imported_code import (
 from tasksprint.executor.pickling.library_objects import Place
 from tasksprint.mirror.imports import library_stores
 from tasksprint.mirror.imports.module_uses import ModuleUses
+from tasksprint.mirror.reading import hash_flow
 from tasksprint.mirror.reading.resolved_paths import Code, by_parameter, called_from, in_order, is_user_scope
 from tasksprint.pickling import bytecode, effects
 from tasksprint.pickling.effects import ASSIGNS, IMPORTS, Effect
@@ -110,6 +111,10 @@ class ScriptCode:
             self._is_assigned[name] = name in self.written or name in found
         return self._is_assigned[name]
 
+    def names(self, name: str) -> bool:
+        """Return whether the script or one of the user's modules has a global or an attribute with this name."""
+        return name in self.mentioned or any(name in each.co_names for each in self._module_codes)
+
     def is_named_by_a_function(self, name: str) -> bool:
         functions = (each for each in self._module_codes if each.co_flags & CO_OPTIMIZED)
         return name in self.in_functions or any(name in each.co_names for each in functions)
@@ -150,9 +155,12 @@ class ScriptCode:
     @cached_property
     def guarded_fields(self) -> set[tuple[int, Any]]:
         """Those of `assigned_fields` that an import of the script may leave out."""
+        return self._assigned_by(self._guarded())
+
+    def _guarded(self) -> list[Code]:
         for code in (running := self._running()):
             code.effects = [each for each in code.effects if not _is_imported_too(code, each)]
-        return self._assigned_by(running)
+        return running
 
     def _assigned_by(self, running: list[Code]) -> set[tuple[int, Any]]:
         found = set[tuple[int, Any]]()
@@ -173,6 +181,10 @@ class ScriptCode:
             block = [it for it in past if not (only_guarded and _is_imported_too(code, it))]
             yield from in_order(code, block, entered, self.reached)
 
+    def reached_code(self) -> list[Code]:
+        """Return the running code, and the user's functions that it may call."""
+        return list(self._called(CALLED_FOR_UNSENDABLE_MAX))
+
     def _called(self, limit: int) -> Iterator[Code]:
         return islice(called_from(self._running()), len(self.own_codes) + limit)
 
@@ -188,6 +200,17 @@ class ScriptCode:
     def hashing_functions(self) -> set[str]:
         """The names of the functions in the user's modules that name `hash`."""
         return {each.co_name for each in self._module_codes if "hash" in each.co_names}
+
+    @cached_property
+    def hashed_globals(self) -> set[tuple[str, str]]:
+        """The module and the name of each global that the running code may have computed with `hash`."""
+        is_used = "hash" in self.mentioned or self.hashing_functions - {"__hash__"}
+        return hash_flow.hashed_globals(self._running()) if is_used else set()
+
+    @cached_property
+    def hashed_under_guard(self) -> set[tuple[str, str]]:
+        """Those of `hashed_globals` to which an import of the script may not add everything."""
+        return hash_flow.hashed_globals(self._guarded())
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:

@@ -10,27 +10,38 @@ from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.mirror.copies.lenders import value_of
 from tasksprint.mirror.copies.sent_globals import Checked
 from tasksprint.mirror.script_import import script_source
+from tasksprint.mirror.script_import.taken_globals import attributes_of
 from tasksprint.pickling import by_value, effects, layout
 from tasksprint.worker.caller_code.main import name_in
 
 
-def source_entry(needed: Checked, taken: set[str], *, is_wanted: bool, initializes: bool) -> Pickled | None:
+def source_entry(
+    needed: Checked, taken: set[str], hashed: set[str], *, is_wanted: bool, initializes: bool
+) -> Pickled | None:
     """Return the entry that a worker reads as a `Source`, or None if it has no reason or no way to import the script.
 
     It `is_wanted` if a worker may find that a module or a library lacks a setup. An initializer may use an imported
-    object before it replaces it, for example to close it.
+    object before it replaces it, for example to close it. For the `hashed` globals, see `text_hashes`.
     """
-    doubtful = taken | {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
+    doubtful = (
+        taken
+        | hashed
+        | {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
+    )
     if not (doubtful or is_wanted) or (source := script_source.guarded_script()) is None:
         return None
     codes = [it.__code__ for it in map(value_of, needed if initializes else ()) if type(it) is FunctionType]
     changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
     lacking = {name.partition(".")[0] for name, each in needed.items() if each.is_partial or each.flaws.needs_import}
     lacking -= {name for name in lacking if layout.is_of_executor(type(value_of(name)))}
-    is_needed = any(changes.get(name, ()) is not None for name in lacking | taken)
+    is_needed = any(changes.get(name, ()) is not None for name in lacking | taken | hashed)
     whole = sorted(taken.union(name for name in needed if is_generated(value_of(name))))
     states = {name: each.flaws.state for name, each in needed.items() if each.flaws.state}
-    made = plain((source.stored, changes, whole, source.rebound, source.setups(doubtful), states, is_needed))
+    links = [(name, *it) for name, each in needed.items() for it in each.flaws.connections]
+    arrays = ((name, route) for name in sorted(taken) for route in needed[name].flaws.arrays)
+    attributes = [(name, route, attributes_of(layout.follow(value_of(name), route))) for name, route in arrays]
+    setups = source.setups(doubtful)
+    made = plain((source.stored, changes, whole, source.rebound, setups, states, is_needed, links, attributes))
     return replace(made, modules=source.modules)
 
 

@@ -1,12 +1,12 @@
 """The globals that a worker's import of the script has created, and those of them that calls use instead of copies."""
 
 import atexit
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.mirror import differences
+from tasksprint.mirror import connections, differences
 from tasksprint.mirror.copies.script_classes import ScriptClasses
 from tasksprint.mirror.script_import import taken_globals
 from tasksprint.mirror.script_import.held_globals import HeldGlobals, Pair
@@ -27,6 +27,7 @@ class ImportedScript:
         self._taken: dict[str, TakenGlobal] = {}
         self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._held = HeldGlobals()
+        self._connections: set[int] = set()  # The `id` of those that have been compared with the script's.
 
     def run(self, source: Source, code: CodeType) -> None:
         """Execute the script in its module, which is still empty."""
@@ -62,8 +63,11 @@ class ImportedScript:
         if (source := self._source()) and (state := source.states.get(name)) and name not in self._taken:
             taken_globals.compare_state(name, state, value)
         if "." not in name:
+            is_first = name not in self._taken
             self._taken.setdefault(name, TakenGlobal(value))
             self.update(name, version)
+            for each in (it for it in (source.attributes if source and is_first else ()) if it[0] == name):
+                taken_globals.compare_attributes(*each, value)
         return value
 
     def update(self, name: str, version: bytes) -> None:
@@ -101,6 +105,9 @@ class ImportedScript:
     def has_created(self, name: str, value: Any) -> bool:
         return name in self._globals and self._globals[name] is value
 
+    def has_taken(self, name: str, value: Any) -> bool:
+        return name in self._taken and self._taken[name].value is value
+
     def note_copy(self, name: str) -> None:
         """Note that a new copy of a global has been loaded."""
         self._held.searched.discard(name)
@@ -120,7 +127,22 @@ class ImportedScript:
         for name in self._held.unsearched(names):
             holder = self._classes.by_name()[name.partition(".")[0]] if "." in name else self._module
             self._held.search(Pair(name, holder, copies[name], self._globals[name]), name in partials)
-        return self._held.replace(holders)
+        twins = self._held.replace(holders)
+        for name, route, settings in source.connections if source else ():
+            self._compare_connection((*name.split("."), *route), settings)
+        return twins
+
+    def _compare_connection(self, route: layout.Route, settings: Sequence[connections.Setting]) -> None:
+        """Note a setting that an imported connection lacks, until the initializer makes it or opens another."""
+        found = layout.follow(self._module, route)
+        own = self.original(found) if type(found) is Unsendable else found
+        if not self._held.holds(own) or id(own) in self._connections:
+            return
+        self._connections.add(id(own))
+        if lacking := connections.lacking(settings, own, has_script=True):
+            reason, is_configured = lacking
+            text = differences.of_object("".join(map(layout.step_text, route)).lstrip("."), reason)
+            differences.note(text, "", lambda: layout.follow(self._module, route) is not found or is_configured())
 
     def report_copies_in_use(self) -> None:
         self._held.report_copies_in_use()

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from inspect import getgeneratorstate
+from itertools import islice
 from types import GeneratorType
 from typing import Any, NamedTuple
 
@@ -18,6 +19,7 @@ from tasksprint.pickling import layout, transient, trial_copies, unpickling
 from tasksprint.pickling.layout import Route, Step
 
 SOURCE = "$script.code"  # The entry of a table that holds the script.
+ARRAYS_MAX = 100
 # What the methods of these classes do can be repeated.
 CONTAINERS = (dict, list, set, deque, defaultdict, OrderedDict, ChainMap, Counter)
 
@@ -32,6 +34,8 @@ class Source(NamedTuple):
     setups: Sequence[tuple[str, Route]]  # See `compare_setups`.
     states: Mapping[str, str]  # See `state_of`.
     is_needed: bool  # Whether the copies are known not to be enough. Otherwise the worker finds out.
+    connections: Sequence[tuple[str, Route, Sequence[tuple[str, int]]]] = ()  # The global, the route and the settings.
+    attributes: Sequence[tuple[str, Route, str]] = ()  # The global, the route to an array in it, and `attributes_of`.
 
 
 class TakenGlobal:
@@ -89,6 +93,25 @@ def compare_state(name: str, of_script: str, imported: Any) -> None:
         differences.note(
             f"the workers take the global {name!r} from an import of the script, so it is not in the state that it has "
             "in the script: prepare it outside the guard or in an initializer, or pass its data as an argument"
+        )
+
+
+def arrays_in(value: Any) -> list[Route]:
+    """Return the routes to the first arrays in a global that have attributes, which their pickles leave out."""
+    base = layout.global_at("numpy", "ndarray")
+    parts = islice(layout.walk(value), layout.SEARCHED_OBJECTS if base is not layout.MISSING else 0)
+    return [route for route, _, part in parts if issubclass(type(part), base) and layout.own_dict(part)][:ARRAYS_MAX]
+
+
+def attributes_of(array: Any) -> str:
+    return ascii(sorted((name, each) for name, each in layout.own_dict(array).items() if layout.is_atom(each)))
+
+
+def compare_attributes(name: str, route: Route, of_script: str, imported: Any) -> None:
+    if attributes_of(layout.follow(imported, route)) != of_script:
+        differences.note(
+            f"an attribute of {name}{''.join(map(layout.step_text, route))} is different in a worker's import of the "
+            f"script, and the array's pickle leaves it out: set it {differences.IN_INITIALIZER}"
         )
 
 
