@@ -332,12 +332,12 @@ def test_shared_executors_are_keyed_by_the_content_of_their_keywords(monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "is_supported"), [("1.4.2", False), ("1.5.0", True), ("1.10.dev0", True)])
+@pytest.mark.parametrize(("version", "is_supported"), [("1.5.2", False), ("1.6.0", True), ("1.10.dev0", True)])
 def test_an_old_version_is_refused_with_the_remedy(monkeypatch, version, is_supported):
     monkeypatch.setattr(joblib, "__version__", version)
     libraries.require.cache_clear()
     if is_supported:
         assert tasksprint.joblib.TasksprintBackend.default_n_jobs == -1
     else:
-        with pytest.raises(ImportError, match=r"version 1\.4\.2 is installed.*pip install .*'joblib>=1\.5'"):
+        with pytest.raises(ImportError, match=r"version 1\.5\.2 is installed.*pip install .*'joblib>=1\.6'"):
             tasksprint.joblib.register()
