@@ -210,7 +210,7 @@ def test_what_release_0_2_wrote_is_written_with_one_warning(form, pair, text):
     assert files == [text * 2]
 
 
-@pytest.mark.parametrize("pair", [("a\tb", 1), ("a\nb", None), ("a", "b\nc")])
+@pytest.mark.parametrize("pair", [("a\tb", 1), ("a\nb", None), ("a", "b\nc"), ("a", "b\r"), ("\ufeffa", "b")])
 @pytest.mark.parametrize("end", ["", "sort_outputs = True"], ids=["map only", "merged"])
 def test_text_that_reads_back_differently_fails_unless_text_was_chosen(run, tmp_path, pair, end):
     job, path = f"def map(line):\n    yield {pair!r}\n{end}", saved(tmp_path / "in.txt", "x\n")
@@ -218,6 +218,13 @@ def test_text_that_reads_back_differently_fails_unless_text_was_chosen(run, tmp_
     assert f"the key {pair[0]!r} is refused" in error and "--output-format text" in error
     values, files = run(job, path, output_format="text")
     assert files == ["\t".join(str(each) for each in pair if each).encode() + b"\n"] and values["warnings"]
+
+
+def test_a_carriage_return_or_u_feff_that_reads_back_needs_no_warning(run, tmp_path):
+    pairs = [("a\r", "b\rc"), ("\ufeffd", "e")]
+    values, (text,) = run(f"def map(line):\n    return {pairs}\n", saved(tmp_path / "in.txt", "x\n"))
+    again = run("def map(line):\n    yield line.split('\\t')\n", saved(tmp_path / "out.txt", text))[1]
+    assert again == [text] and not values.get("warnings")
 
 
 def test_json_warns_when_it_converts_dict_keys_to_strings():
@@ -235,7 +242,7 @@ def test_csv_spreads_lists_over_columns_and_applies_the_header_and_escape_option
 
 
 def test_a_final_carriage_return_is_written_with_a_warning(run, tmp_path):
-    values, outputs = run("sort", saved(tmp_path / "x", "c\nb\r\r\na\n"))
+    values, outputs = run("sort", saved(tmp_path / "x", "c\nb\r\r\na\n"), output_format="text")
     assert outputs == [b"a\nb\r\nc\n"] and "first for the key 'b\\r'" in values["warnings"][0]
 
 

@@ -3,8 +3,8 @@
 A pair that would read back differently causes a warning, and one that cannot be written at all fails the job. Both
 messages name its key.
 
-Text output fails at a line break, and at a tab in a key that has a value, because no reader could restore such a pair.
-If the user has chosen text, it only warns, as it does of a CR at the end of a line and U+FEFF at the start of a part.
+Text output fails at a line break, a tab in a key that has a value, a CR at the end of a line, and U+FEFF at the start
+of a part. If the user has chosen text, it only warns.
 In JSON Lines, bytes fail, and `NaN` and `Infinity` cause a warning, because strict parsers refuse them. JSON turns the
 keys of a dict into text, with a warning, and escapes an invalid byte as a lone surrogate.
 """
@@ -131,7 +131,7 @@ class TextOutput(Output):
     def __init__(self, file: IO[bytes], options: WriteOptions, warn: Warn) -> None:
         super().__init__(file)
         self._strict, self._is_default = not options.legacy, options.is_default_text
-        self._warn, self._caveats = warn, Caveats(warn)
+        self._caveats = Caveats(warn)
         self._is_at_start = True
         self._lines = Lines(self._write, self._explain if self._strict else None)
 
@@ -155,22 +155,22 @@ class TextOutput(Output):
         if self._is_at_start and data:
             self._is_at_start = False
             if self._strict and data[:3] == BOM_UTF8:
-                self._warn(
-                    "a part starts with U+FEFF, which reads back as a byte order mark and is dropped: "
-                    "use --output-format jsonl"
-                )
+                key = data.partition(b"\n")[0].partition(b"\t")[0].decode("utf-8", "surrogateescape")
+                self._object(key, "a part that starts with U+FEFF, the byte order mark, reads back without it")
         self._file.write(data)
 
     def _explain(self, key: Any, value: Any) -> None:
-        """Refuse, or warn about, a pair that does not read back from its line of text."""
-        way, is_refused = "use --output-format jsonl or csv", self._is_default
         if "\n" in f"{key}{value}":
-            reason = "a pair with a line break reads back as several lines"
+            self._object(key, "a pair with a line break reads back as several lines")
         elif value is not None and "\t" in f"{key}":
-            reason = "a key with a tab reads back only up to that tab"
+            self._object(key, "a key with a tab reads back only up to that tab")
         else:
-            reason, is_refused = "lines that end with CR read back without it", False
-        if is_refused:
+            self._object(key, "lines that end with CR read back without it")
+
+    def _object(self, key: Any, reason: str) -> None:
+        """Refuse, or warn about, a pair that does not read back from its line of text."""
+        way = "use --output-format jsonl or csv"
+        if self._is_default:
             raise Unwritable(key, f"is refused, because {reason}: {way}, or to write it anyway, --output-format text")
         self._caveats.add(reason, key, way)
 
