@@ -252,6 +252,7 @@ NODE_QUEUE: Final = 64  # The maximum number of tasks (`run` messages) that a cl
 SLOTS_IN_FLIGHT: Final = 64  # The maximum number of log entries that are proposed but not yet chosen.
 COORDINATOR_PORT: Final = 7101  # The port that a coordinator uses by default, if it is free.
 TOKEN_LIFE_S: Final = 86_400  # The lifetime of the join token that a coordinator prints at startup.
+DASK_TOKEN_LIFE_S: Final = 600  # That of a Dask worker's token. A client may start slowly from a network file system.
 TOKENS_REVOKED: Final = 1_000  # The number of most recently revoked tokens that are remembered.
 MEMBERS_WAIT_MS: Final = 10_000  # How long a membership change waits for the previous one to finish.
 CAUGHT_UP_ENTRIES: Final = 16  # A new coordinator may become a voter once it is at most this many log entries behind.

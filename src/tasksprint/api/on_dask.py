@@ -23,6 +23,7 @@ import msgspec
 
 from tasksprint.api.connect import ClusterAddress
 from tasksprint.basics.install_command import install_command
+from tasksprint.limits import DASK_TOKEN_LIFE_S
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
@@ -37,7 +38,6 @@ from tasksprint.wire.credentials import CLIENT
 
 CONNECT_TIMEOUT_S = 10
 ASK_AGAIN_S = 2.0  # A worker repeats its request for a token after this time.
-JOIN_S = 600  # The lifetime of a token. A client may be slow to start from a network file system.
 _logger = logging.getLogger("tasksprint")
 
 
@@ -93,7 +93,7 @@ class ClusterOnDask:
                 plugin.tokens.put_nowait(token)
 
         async def send() -> None:
-            claims = tokens.Claims("dask", CLIENT, int(time.time()) + JOIN_S)
+            claims = tokens.Claims("dask", CLIENT, int(time.time()) + DASK_TOKEN_LIFE_S)
             token = tokens.write(tokens.make_token(secret, cluster, claims, list(self.address.coordinators)))
             with suppress(Exception):  # The worker has gone, or asks again.
                 await asyncio.wait_for(dask.run(receive, token, workers=[worker], on_error="ignore"), CONNECT_TIMEOUT_S)

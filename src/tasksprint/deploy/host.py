@@ -34,7 +34,7 @@ from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.ssh_lease import is_leased
 from tasksprint.deploy.tokens import token_from_secret
-from tasksprint.limits import ID_CHARS
+from tasksprint.limits import ID_CHARS, TOKEN_LIFE_S
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.submitter.login import delete_login, secret_digest, write_private
@@ -160,7 +160,7 @@ def wait_until_ready(folder: Path) -> dict[str, Any]:
         if time.monotonic() > deadline_s:
             raise DeployError(f"{folder.name} did not start within {START_TIMEOUT_S:g} s: see {folder / 'cluster.log'}")
         time.sleep(POLL_S)
-    return {**json.loads((folder / "host.json").read_text()), "token": _join_token(folder)}
+    return {**json.loads((folder / "host.json").read_text()), "token": join_token(folder)}
 
 
 def is_ready(folder: Path) -> bool:
@@ -290,7 +290,7 @@ async def _start_coordinator(
         membership = ["--join", str(folder / "token")] if options.joins else ["--cluster", options.cluster]
         ready = await machine.start("coordinator", [*first_command, *membership], command)
     if not options.joins:
-        write_private(folder / "token", _join_token(folder).encode())
+        write_private(folder / "token", join_token(folder).encode())
     return ready
 
 
@@ -384,11 +384,11 @@ def _listen_arguments(options: HostOptions) -> list[str]:
     return ["--listen", join_address(options.listen, 0)] if options.listen and not options.interface else []
 
 
-def _join_token(folder: Path) -> str:
+def join_token(folder: Path, role: str = "coordinator", life_s: int = TOKEN_LIFE_S) -> str:
     """Return a token for other machines: a new one if this host has a coordinator, or else the one it joined with."""
     path = folder / "coordinator" / "member.json"
     if not path.exists():
         return (folder / "token").read_text().strip()
     file = msgspec.json.decode(path.read_bytes(), type=MemberFile)
     addresses = [file.address, *(member.address for member in file.members.table)]
-    return token_from_secret(file.cluster, file.secret.encode(), addresses)
+    return token_from_secret(file.cluster, file.secret.encode(), addresses, role, life_s)

@@ -17,14 +17,16 @@ from tasksprint.wire.credentials import OWNERS_TOKEN
 VOTERS_S, POLL_S = 5.0, 0.1  # The longest wait for new coordinators to become voters, and the interval of its checks.
 
 
-def token_from_secret(cluster: str, secret: bytes, addresses: list[str], role: str = "coordinator") -> str:
-    """Sign a token that is valid for a day, without contacting the cluster.
+def token_from_secret(
+    cluster: str, secret: bytes, addresses: list[str], role: str = "coordinator", life_s: int = TOKEN_LIFE_S
+) -> str:
+    """Sign a token without contacting the cluster.
 
     A coordinator's token also grants every other role. A submitter's token is issued to the user of this process, as
     the cluster's owner.
     """
     user, prefix = (login_name(), OWNERS_TOKEN) if role == "submitter" else ("", "")
-    claims = tokens.Claims(prefix + secrets.token_hex(4), role, int(time.time()) + TOKEN_LIFE_S, user=user)
+    claims = tokens.Claims(prefix + secrets.token_hex(4), role, int(time.time()) + life_s, user=user)
     return tokens.write(tokens.make_token(secret, cluster, claims, list(dict.fromkeys(addresses))))
 
 
