@@ -102,7 +102,7 @@ def test_an_error_names_the_position_of_the_bad_item(run, tmp_path):
     (tmp_path / "numbers").write_text("1\n2\nthree\n4\n")
     errors = []
 
-    def mapreduce(paths, stages, sides):
+    def mapreduce(paths, stages, sides, total_row):
         errors.append(failure(run, job_text({"stages": stages}, MirrorSender.for_job), *paths))
         return []
 

@@ -1,6 +1,8 @@
 """A total row fails the aggregates that would count it, and no other job."""
 
+import gzip
 import operator
+import zipfile
 
 import pytest
 from tests.apps.mapreduce_jobs import failure, lines_of
@@ -47,6 +49,52 @@ def test_the_aggregates_of_a_collection_fail(read, sales):
         with pytest.raises(AssertionError, match=REFUSAL):
             list(result)
     assert total_of(read(sales, total_row="drop")) == 1000
+
+
+def cents(row):
+    return "all", int(row["cents"])
+
+
+def sum_of(rows):
+    return dict(rows.map(cents).reduce_by_key(operator.add))["all"]
+
+
+def is_city(row):
+    return row["city"] != "Total"
+
+
+@pytest.mark.parametrize(
+    "aggregate",
+    [sum_of, lambda rows: rows.count_by(len), lambda rows: rows.top(1, cents), lambda rows: rows.group(len)],
+    ids=["reduce_by_key", "count_by", "top", "group"],
+)
+def test_the_aggregates_of_rows_fail_too(read, sales, aggregate):
+    with pytest.raises(AssertionError, match=REFUSAL):
+        list(aggregate(read(sales)))
+
+
+def test_rows_may_drop_keep_filter_or_sort_the_total(read, sales):
+    assert sum_of(read(sales, total_row="drop")) == sum_of(read(sales).filter(is_city)) == 1000
+    assert sum_of(read(sales, total_row="keep")) == 2000
+    assert len(list(read(sales).sort(cents))) == 201
+
+
+@pytest.mark.parametrize("total", [total_of, sum_of])
+def test_each_compressed_file_has_its_own_total(read, tmp_path, sales, total):
+    with zipfile.ZipFile(archive := tmp_path / "a.zip", "w") as file:
+        file.write(sales, "sales.csv")
+    paths = str(archive), str(saved(tmp_path / "b.csv.gz", gzip.compress(f"{SALES}\n".encode())))
+    for path in paths:
+        with pytest.raises(AssertionError, match="ends in a row labelled 'Total'"):
+            total(read(path))
+    assert total(read(*paths, total_row="drop")) == 2000
+
+
+@pytest.mark.parametrize("total", [total_of, sum_of])
+@pytest.mark.parametrize(("last", "wanted"), [("Total,4", 12), ("Rome,8", 16)])
+def test_a_row_without_the_label_or_the_sum_is_counted(read, tmp_path, sales, total, last, wanted):
+    path = saved(tmp_path / "a.csv", f"id,city,cents\n1,Oslo,3\n2,Lima,5\n3,{last}\n")
+    assert total(read(str(path))) == wanted
 
 
 def test_a_row_that_is_filtered_out_or_only_copied_does_no_harm(read, sales):

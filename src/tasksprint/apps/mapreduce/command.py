@@ -9,7 +9,7 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import count, groupby, islice, pairwise
+from itertools import compress, count, groupby, islice, pairwise
 from typing import Any, NamedTuple
 
 from tasksprint.apps.mapreduce import formats, functions, shipped_jobs
@@ -19,6 +19,7 @@ from tasksprint.apps.mapreduce.shipped_jobs import shipped
 from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
 from tasksprint.data.inputs import plan
 from tasksprint.data.inputs.listing import InputError, refuse
+from tasksprint.data.inputs.naming import TABLE_TEXT_FORMATS, without_query
 from tasksprint.data.inputs.options import ReadOptions, check_choice, checked_options
 from tasksprint.data.inputs.parquet import arrow
 from tasksprint.data.inputs.ranges import shown_path
@@ -145,22 +146,16 @@ def arguments(
         on_refusal(refusal)
     if requests := _requests(stages, sides, len(paths)):
         reads = with_schemas(requests, inputs, reads, described)
-        if any(stage.reduce for stage in stages):
-            wishes = [(reading | own).get("total_row") for own in owns or [{}] * len(paths)]
-            reads = [
-                read._replace(total_row="check") if read.schema and not wish else read
-                for read, wish in zip(reads, wishes, strict=True)
-            ]
-            if stages[0].join or any(side for side, _ in sides):
-                described["is_join"] = True
         if sides or output_format == "csv":  # A collection drops the outlines that it does not need.
             described["outlines"] = True
         is_packed = any(cannot_be_cut(path, read.format) for path, read in files)
         described["input_bytes"] = total * (UNPACKED_FACTOR if is_packed else 1)
     elif any(read.missing for read in reads):
         raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
-    if any(read.total_row == "drop" and not read.schema for read in reads):
-        raise InputError("--total-row is an option for tables, which need map_table or map_tables: filter other rows")
+    wishes = [(reading | own).get("total_row") for own in owns or [{}] * len(paths)]
+    reads = _with_total_rows(inputs, reads, wishes, stages, is_collection=bool(sides))
+    if any(read.total_row == "check" for read in reads) and (stages[0].join or any(side for side, _ in sides)):
+        described["is_join"] = True
     write = {"header": output_header, "escape_formulas": escape_formulas}
     if job and output_format == "text" and not has_chosen_format:
         write["is_default_text"] = True
@@ -227,6 +222,28 @@ def _files(inputs: list[Any], reads: list[ReadOptions]) -> Iterator[tuple[str, R
 
 def _forms(listing: list[Any], read: ReadOptions) -> set[str]:
     return {read.format_of(path) or "lines" for path, _ in _files([listing], [read])}
+
+
+def _with_total_rows(
+    inputs: list[Any], reads: list[ReadOptions], wishes: list[str | None], stages: list[Stage], *, is_collection: bool
+) -> list[ReadOptions]:
+    """Return read options that make an aggregate look for total rows, in the inputs for which the user has no wish."""
+
+    def may_have_one(listing: list[Any], read: ReadOptions) -> bool:
+        is_csv = (
+            read.format_of(path) in TABLE_TEXT_FORMATS or without_query(path).lower().endswith(".zip")
+            for path, _ in _files([listing], [read])
+        )
+        return bool(read.schema) or (is_collection and any(is_csv))
+
+    applies = list(map(may_have_one, inputs, reads))
+    if "drop" in wishes and "drop" not in compress(wishes, applies):
+        raise InputError("--total-row is an option for tables, and for CSV rows in a collection: filter other items")
+    aggregates = any(stage.reduce for stage in stages)
+    return [
+        read._replace(total_row="check") if aggregates and may and not wish else read
+        for read, may, wish in zip(reads, applies, wishes, strict=True)
+    ]
 
 
 def _table_starts(inputs: list[Any], stages: list[Stage], sides: list[int], *, is_shipped: bool) -> list[int]:

@@ -33,6 +33,7 @@ from tasksprint.data.inputs.parquet import arrow
 from tasksprint.data.inputs.plan import Range
 from tasksprint.data.inputs.ranges import shown_path
 from tasksprint.data.inputs.shape import shape_of
+from tasksprint.data.inputs.total_rows import row_blocks
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, machine_faults, task
@@ -293,7 +294,7 @@ class MapReduceNode(Node):
                 self.log(f"skipped {message}")
             function, start, items = mapping(source), 0, block.items
             task_state().stored = block.stored
-            if block.total_row and total_rows.is_counted(function, block.total_row.table):
+            if block.total_row and total_rows.is_counted(function, block.total_row.item):
                 self._refuse_total_row(job, source, block.total_row.refusal)
             if code.batch and items:
                 items = [items]
@@ -390,7 +391,8 @@ class MapReduceNode(Node):
         """Yield blocks of this task's input: the items of its file ranges, or the pairs from the previous stage."""
         options = read_options(job, share)._replace(large_blocks=large or code.batch)
         outline = (job["output"] == "parquet" or job.get("outlines", False)) and not large
-        read = _table_reader(outline) if options.schema else line_blocks if code.blocks else item_blocks
+        items = item_blocks if options.total_row == "keep" else row_blocks
+        read = _table_reader(outline) if options.schema else line_blocks if code.blocks else items
         numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
         for listed, number in zip(share["ranges"], numbers, strict=True):
             source = Source(shown_path(listed[0]), number)

@@ -1,4 +1,4 @@
-"""Fail an aggregate that would count the total row of a spreadsheet (see `data.inputs.tables.total_rows`).
+"""Fail an aggregate that would count the total row of a spreadsheet (see `data.inputs.total_rows`).
 
 The row does no harm if the user's function filters it out, or if it finds no partner in a join.
 """
@@ -12,7 +12,11 @@ from tasksprint.native.lines import pairs_of
 
 
 def is_counted(mapping: Callable[[Any], Pairs], row: Any) -> bool:
-    """Return whether a table with only this row gives other pairs than an empty table."""
+    """Return whether the row gives any pairs. As a table, it must give other pairs than an empty table."""
+    if type(row) is dict:
+        with suppress(Exception):  # Otherwise the row has been skipped as a bad record.
+            return bool(list(pairs_of(mapping(row))))
+        return False
     without: list[Any] = []
     with suppress(Exception):  # A function need not cope with an empty table.
         without = list(pairs_of(mapping(row[:0])))

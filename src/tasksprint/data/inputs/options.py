@@ -36,7 +36,7 @@ class ReadOptions(NamedTuple):
     schema: str = ""  # If the input is read as Arrow tables, their encoded `tables.column_types.TableSchema`.
     for_tables: bool = False  # The rows become tables, which check only the columns that they have.
     missing: Sequence[str] = ()  # Further words for a missing value in the columns of tables that are not text.
-    # What to do with the total row of a table (see `tables.total_rows`): one of `TOTAL_ROWS`, or "check" to report it.
+    # What to do with the total row of a CSV file (see `total_rows`): one of `TOTAL_ROWS`, or "check" to report it.
     total_row: str = "keep"
 
     def format_of(self, name: str) -> str:

@@ -555,7 +555,6 @@ class Collection:
         chains = [(side, linked(verbs, gatherings[0], 0, form, outlines)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
-        has_tables = any("columns" in reading for reading in self._reading)
-        if has_tables and all(getattr(gathering, "keeps_items", False) for gathering, _ in self._stages):
+        if all(getattr(gathering, "keeps_items", False) for gathering, _ in self._stages):
             options["total_row"] = options.get("total_row") or "keep"
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

@@ -36,7 +36,7 @@ from tasksprint.data.inputs.tables.file_spelling import FileSpelling
 from tasksprint.data.inputs.tables.inference import reading_of
 from tasksprint.data.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
 from tasksprint.data.inputs.tables.spellings import NUMBERS, type_of
-from tasksprint.data.inputs.tables.total_rows import Row, TotalRow, ends_file, has_sums, label_in
+from tasksprint.data.inputs.total_rows import Cells, LastRow, TotalRow
 from tasksprint.sdk import TaskFailed
 
 TABLE_BYTES = 8 << 20  # A table is passed on when it has this size. Larger ones leave fewer pairs to combine.
@@ -73,8 +73,8 @@ def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn, ou
             yield block()
             tables, size, read, rows = [], 0, 0, rows + sum(map(len, tables))
     yield block()
-    if reader.total_row:
-        yield Block([], 0, str, stored=stored(), total_row=reader.total_row)
+    if total_row := reader.total_row():
+        yield Block([], 0, str, stored=stored(), total_row=total_row)
     if outline and not (listed.begin or rows or tables):
         with open_content(listed) as content:
             if format_in(content, options) == "parquet" and content.span[1]:
@@ -101,7 +101,7 @@ class _Reader:
         self._spelling = FileSpelling(listed, options, self.schema, limit)
         self._rows = self._read = 0  # What pyarrow has delivered.
         self.stored: list[Any] = []  # Tables without rows that have the fields and dictionaries of a Parquet file.
-        self.total_row: TotalRow | None = None
+        self._last = LastRow(listed, options, self._as_text)
 
     def blocks(self) -> Iterator[Block]:
         with suppress(Irregular), open_content(self._listed) as content:
@@ -115,48 +115,25 @@ class _Reader:
             yield Block([], content.progress(ENDLESS), str)
             return
         blocks = item_blocks(self._listed, self._options, self._limit, self._warn)
-        for block in self._without_dropped_row(blocks) if self._form in TABLE_TEXT_FORMATS else blocks:
+        for block in self._last.filtered(blocks) if self._form in TABLE_TEXT_FORMATS else blocks:
             rows, read = min(self._rows, len(block.items)), min(self._read, block.read)
             self._rows, self._read = self._rows - rows, self._read - read
             yield Block([], block.read - read, str, block.bad)
             yield from self._from_rows(block, rows, len(block.items))
 
-    def _without_dropped_row(self, blocks: Iterable[Block]) -> Iterator[Block]:
-        held: list[Block] = []  # The latest block that has rows, and those after it.
-        for block in blocks:
-            if block.items:
-                yield from held
-                held = []
-            held.append(block)
-        if held and held[0].items and self._drops(held[0].items[-1]):
-            held[0].items.pop()
-        yield from held
+    def total_row(self) -> TotalRow | None:
+        """Return as a table the total row that `blocks` has met, if any."""
+        if total := self._last.total:
+            row = partition_values(without_query(self._path), self._options.partitions, typed=False) | total.item
+            with suppress(Misfit):  # The row is a bad record then.
+                return total._replace(item=self._table_of([row]))
+        return None
 
-    def _drops(self, row: Row) -> bool:
-        """Return whether to leave out the range's last row. If it is a total row that stays, note that."""
-        listed, wish = self._listed, self._options.total_row
-        own = {name: cell for name, cell in row.items() if name not in self._options.partitions}
-        if wish == "keep" or (label := label_in(own)) is None or not ends_file(listed, label, self._as_text):
-            return False
-        about = f"{self._path} ends in a row labelled {row[label]!r}"
-        if has_sums(listed, own, label, self._as_text):
-            if wish == "check":
-                row = partition_values(without_query(self._path), self._options.partitions, typed=False) | dict(row)
-                way = "use --total-row drop, or to count it like any other, --total-row keep"
-                with suppress(Misfit):  # The row is a bad record then.
-                    self.total_row = TotalRow(self._table_of([row]), f"{about}, the sum of the rows above: {way}")
-        elif wish == "drop":
-            raise TaskFailed(
-                f"{about}, which --total-row does not drop, because it is not the sum of the rows above: use "
-                "--total-row keep, and filter out any totals and subtotals in your function"
-            )
-        return wish == "drop"
-
-    def _as_text(self, listed: Range, names: list[str]) -> Iterator[Any]:
+    def _as_text(self, listed: Range, names: list[str]) -> Iterator[dict[str, Cells]]:
         schema = TableSchema(pyarrow.schema(dict.fromkeys(names, STRING)), names, is_selection=True)
         options = self._options._replace(schema=schema.encoded(), total_row="keep")
         for block in _Reader(listed, options, self._limit, lambda warning: None).blocks():
-            yield from block.items
+            yield from (table.to_pydict() for table in block.items)
 
     def _parsed(self, content: Content) -> Iterable[Parsed]:
         schema = self.schema
@@ -170,7 +147,7 @@ class _Reader:
         if self._form == "jsonl":
             return json_tables(content, schema, self._limit)
         self._spelling.may_have_semicolons = b";" in content.head
-        return csv_tables(content, self._options, schema, self._limit, self._drops)
+        return csv_tables(content, self._options, schema, self._limit, self._last.drops)
 
     def _spelled(self, names: list[str]) -> list[str]:
         return respelled(names, self.schema.fields.names) if self._options.exact else names

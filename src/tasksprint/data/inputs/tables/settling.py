@@ -38,7 +38,7 @@ from tasksprint.data.inputs.tables.column_types import (
 from tasksprint.data.inputs.tables.decimal_marks import Witness, disagreement, is_ambiguous, witness_in
 from tasksprint.data.inputs.tables.declaring import Declaration, advice, declaration_of, declared
 from tasksprint.data.inputs.tables.inference import Reading, reading_of, spelling_for
-from tasksprint.data.inputs.tables.total_rows import label_in
+from tasksprint.data.inputs.total_rows import label_in
 from tasksprint.sdk import TaskFailed
 
 PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.
