@@ -13,6 +13,7 @@ from tests.cli.by_hand import TASKSPRINT
 from tests.cluster.isolated import isolated_cluster
 from tests.waiting import TIMEOUT_S, wait_until
 
+from tasksprint import Executor
 from tasksprint.replay.task_history import from_cluster
 
 pytestmark = pytest.mark.integration
@@ -121,3 +122,13 @@ def test_a_local_cluster_erases_them_before_it_stops(tmp_path, coordinators):
     done = subprocess.run([*TASKSPRINT, *words], cwd=tmp_path, capture_output=True, timeout=TIMEOUT_S, check=True)
     assert json.loads(done.stdout) == {"length": 14}
     assert not files_with("of-a-local-job", tmp_path / "data")
+
+
+def test_the_data_directory_of_an_executor_shows_them_to_nobody_and_loses_them(tmp_path):
+    value = secrets.token_hex()
+    with Executor(1, folder=tmp_path / "data", environment={"GIVEN": value}) as executor:
+        assert executor.submit(length_of, "GIVEN").result() == len(value)
+        for path in files_with(value, tmp_path):
+            way = [each for each in (path, *path.parents) if tmp_path in each.parents]
+            assert any(not each.stat().st_mode & 0o077 for each in way), path
+    assert not files_with(value, tmp_path)

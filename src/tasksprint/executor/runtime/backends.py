@@ -5,8 +5,8 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -128,13 +128,12 @@ class LocalBackend:
 
     @asynccontextmanager
     async def _open_own(self) -> AsyncIterator[OpenBackend]:
-        async with self._cluster() as cluster, connected(cluster) as connection:
+        async with self._cluster() as cluster, AsyncExitStack() as stack, connected(cluster) as connection:
             # The results that the client has cached in earlier runs are found only once it has registered.
             ready = cluster.settled if any(cluster.folder.glob("client-*/cache/*")) else cluster.listening
             command = dashboard_command(cluster.identity.cluster)
-            yield OpenBackend(
-                connection, _emptied(cluster.folder / "given"), True, cluster.unless_failed, ready, command
-            )
+            folder = stack.enter_context(_transit_folder(cluster.folder / "given"))
+            yield OpenBackend(connection, folder, True, cluster.unless_failed, ready, command)
 
     @asynccontextmanager
     async def _open_kept(self, kept: KeptDaemons) -> AsyncIterator[OpenBackend]:
@@ -152,10 +151,15 @@ class LocalBackend:
             await kept.stop_unless_clean()
 
 
-def _emptied(folder: Path) -> Path:
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
-    return folder
+@contextmanager
+def _transit_folder(folder: Path) -> Iterator[Path]:
+    """Uploads include the values of variables, so no other user may read them, and none may outlast the job."""
+    shutil.rmtree(folder, ignore_errors=True)  # A script that was killed has left it.
+    folder.mkdir(mode=0o700)
+    try:
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 class RemoteBackend(Struct, frozen=True):
