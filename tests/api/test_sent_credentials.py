@@ -5,8 +5,10 @@ from pathlib import Path
 import pytest
 from tests.trees.two_sides import write
 
+from tasksprint.api.errors import JobFailed
 from tasksprint.api.jobs import definition, file_arguments
 from tasksprint.api.jobs.command_files import files_named_by
+from tasksprint.api.jobs.results import naming_left_out
 from tasksprint.storage.programs import read_packed
 
 SECRET = [".env", "in/.env.production", "in/.ssh/id_rsa", "in/tool/.git/config"]
@@ -53,3 +55,14 @@ def test_a_directory_among_the_arguments():
 def test_a_directory_in_a_command():
     assert sorted(files_named_by("tar c in")) == OTHERS
     assert sorted(files_named_by("tar c in/tool/.git .env")) == [".env", "in/tool/.git/config"]
+
+
+@pytest.mark.parametrize(
+    ("error", "named"),
+    [("No such file: '/job/in/.ssh/id_rsa'", "'in/.ssh'"), ("os.environ: KeyError", "'in/.env.production', 'in/.ssh'")],
+)
+def test_a_failure_names_what_was_left_out(error, named):
+    Path("tasksprint.toml").write_text('scheduler = "./scheduler"\nnode = "./node .env"')
+    job = definition.from_path(".", {}, 0)
+    with pytest.raises(JobFailed, match=f"did not get {named}, because"), naming_left_out(job.left_out):
+        raise JobFailed(error)

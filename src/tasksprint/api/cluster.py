@@ -427,9 +427,8 @@ class Cluster:
             async with submitted(connection, job, send_files=not self._is_local, detach=True) as job_id:
                 return job_id
 
-        return Job(
-            self._call, self._call(submit), [each if "://" in each else os.path.abspath(each) for each in inputs]
-        )
+        folders = [each if "://" in each else os.path.abspath(each) for each in inputs]
+        return Job(self._call, self._call(submit), folders, job.left_out)
 
     def jobs(self, *, mine: bool = False, internal: bool = False) -> list[JobSummary]:
         """Return the status of all running and ended jobs, oldest first.

@@ -48,8 +48,10 @@ class Job:
         id: The job's id, with which `Cluster.job` and the commands find it again.
     """
 
-    def __init__(self, call: BlockingCall, job_id: str, unnamed_folders: Collection[str] = ()) -> None:
-        self._call_cluster = call
+    def __init__(
+        self, call: BlockingCall, job_id: str, unnamed_folders: Collection[str] = (), left_out: tuple[str, ...] = ()
+    ) -> None:
+        self._call_cluster, self._left_out = call, left_out
         # The job's paths and patterns, which cover the directories that it reads without naming them.
         self._inputs = unnamed_folders
         self.id = job_id
@@ -94,7 +96,8 @@ class Job:
     def _result_of(self, ended: Outcome | JobUpdate) -> Any:
         """Return the job's result. The advice of a failed MapReduce job names keyword arguments instead of flags."""
         try:
-            return results.result_of(ended)
+            with results.naming_left_out(self._left_out):
+                return results.result_of(ended)
         except JobFailed as error:
             if " --" in str(error) and self._is_mapreduce():
                 from tasksprint.apps.mapreduce.python_advice import in_python

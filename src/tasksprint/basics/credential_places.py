@@ -1,8 +1,9 @@
 """The usual places of credentials. They stay behind when a directory is sent, at every depth, unless they are named."""
 
+REPOSITORIES = (".git", ".hg", ".svn")  # Their settings and history may have passwords.
 PLACES = (
-    # Variables, and repositories, whose settings and history may have passwords.
-    ".env", ".envrc", ".Renviron", ".secrets", ".streamlit/secrets.toml", ".git", ".git-credentials", ".hg", ".svn",
+    # Variables, and repositories.
+    ".env", ".envrc", ".Renviron", ".secrets", ".streamlit/secrets.toml", *REPOSITORIES, ".git-credentials",
     ".dvc/config.local",
     # Keys and logins.
     ".ssh", ".gnupg", ".password-store", ".netrc", ".pgpass", ".my.cnf", ".vault-token", ".tasksprint",

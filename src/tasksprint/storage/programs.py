@@ -46,7 +46,7 @@ def pack_program(folder: Path, names: Iterable[str] | None = None) -> bytes:
     Caches (SKIPPED) and the usual places of credentials are left out, unless they are among `names`.
     """
     try:
-        found = sorted(set(_walk(folder, ["."] if names is None else names)))
+        found = sorted(set(_walk(folder, ["."] if names is None else names, [])))
         return _pack(folder, found)
     except OSError as error:
         raise ProgramError(f"cannot read {error.filename or folder}: {error.strerror}") from error
@@ -111,14 +111,22 @@ def check_name(name: str) -> str:
     return name
 
 
-def _walk(folder: Path, names: Iterable[str]) -> Iterator[str]:
-    """Yield the relative name of every file in or below `names`."""
+def credentials_left_out(folder: Path, names: Iterable[str]) -> tuple[str, ...]:
+    """Return the places of credentials that `pack_program` leaves out. Raises OSError."""
+    skipped: list[str] = []
+    named = {os.path.normpath(each) for each in _walk(folder, names, skipped)}
+    return tuple(sorted(each for each in set(skipped) if not any(f"{it}/".startswith(f"{each}/") for it in named)))
+
+
+def _walk(folder: Path, names: Iterable[str], skipped: list[str]) -> Iterator[str]:
+    """Yield the relative name of every file in or below `names`, and add the places of credentials to `skipped`."""
     for name in names:
         path = folder / check_name(name) if name != "." else folder
         status = path.lstat()
         if stat.S_ISDIR(status.st_mode):
-            inside = (os.path.normpath(f"{name}/{entry}") for entry in os.listdir(path) if entry not in SKIPPED)
-            yield from _walk(folder, sorted(each for each in inside if not is_credential_place(each)))
+            inside = [os.path.normpath(f"{name}/{entry}") for entry in os.listdir(path) if entry not in SKIPPED]
+            skipped += filter(is_credential_place, inside)
+            yield from _walk(folder, sorted(each for each in inside if not is_credential_place(each)), skipped)
         elif stat.S_ISREG(status.st_mode):
             yield name
         else:

@@ -24,7 +24,7 @@ from tasksprint.basics.install_command import EXTRAS, install_command
 from tasksprint.basics.job_variables import with_variables
 from tasksprint.data.inputs.listing import InputError
 from tasksprint.storage import StorageError
-from tasksprint.storage.programs import PackedFile, content_hash, pack_files, pack_program
+from tasksprint.storage.programs import PackedFile, content_hash, credentials_left_out, pack_files, pack_program
 from tasksprint.submitter import arguments as stored_arguments
 from tasksprint.view.operations import JobSpec
 
@@ -56,6 +56,7 @@ class JobDefinition:
     command_files: tuple[str, ...] = ()
     # The key of the only job argument that names input files. If this is empty, any argument may name input files.
     inputs_key: str = ""
+    left_out: tuple[str, ...] = ()  # The credentials in the job's directory that `program` lacks.
 
     def with_spec(self, **changes: Any) -> JobDefinition:
         """Return a copy of this job in which the given fields of `spec` are replaced."""
@@ -203,7 +204,7 @@ def _from_file(path: Path, scheduler_class: str, arguments: Any, seed: int) -> J
 def _from_directory(path: Path, arguments: Any, seed: int) -> JobDefinition:
     project = _read_project(path)
     commands = [program_command(project[role], role) for role in ("scheduler", "node")]
-    program = pack_program(path, [*project.get("files", ["."]), *credentials_named_by(chain(*commands), path)])
+    program = pack_program(path, names := [*project.get("files", ["."]), *credentials_named_by(chain(*commands), path)])
     merged = {**project.get("args", {}), **arguments} if isinstance(arguments, dict) else arguments
     spec = JobSpec(
         str(project.get("name", path.resolve().name)),
@@ -213,7 +214,7 @@ def _from_directory(path: Path, arguments: Any, seed: int) -> JobDefinition:
         seed,
         program_hash(program),
     )
-    return JobDefinition(spec, program)
+    return JobDefinition(spec, program, left_out=credentials_left_out(path, names))
 
 
 def _read_project(path: Path) -> dict[str, Any]:
@@ -251,10 +252,11 @@ def from_commands(
 ) -> JobDefinition:
     """Return a job that runs these two commands. `files` is a directory that is sent with the job."""
     commands = [program_command(scheduler, "scheduler"), program_command(node, "node")]
-    program, command_files = b"", []
+    program, command_files, left_out = b"", [], tuple[str, ...]()
     with _reading_files():
         if files is not None:
-            program = pack_program(files, [".", *credentials_named_by(chain(*commands), files)])
+            program = pack_program(files, names := [".", *credentials_named_by(chain(*commands), files)])
+            left_out = credentials_left_out(files, names)
         else:
             # The programs run in other working directories, so the files that they name need absolute paths.
             absolute = [[_absolute_if_file(word) for word in command] for command in commands]
@@ -262,7 +264,7 @@ def from_commands(
             commands, command_files = absolute, [word.partition(":")[0] for word in changed]
     args = encode_arguments(arguments)
     spec = JobSpec("commands", commands[0], commands[1], args, seed, program_hash(program))
-    return JobDefinition(spec, program, command_files=tuple(command_files))
+    return JobDefinition(spec, program, command_files=tuple(command_files), left_out=left_out)
 
 
 def program_command(command: str | list[str], role: str) -> list[str]:

@@ -1,7 +1,10 @@
 """Wait for a job, download its output files, and save them in the user's directory."""
 
 import json
-from contextlib import closing
+import os
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -11,12 +14,19 @@ from tasksprint.api.errors import JobCancelled, JobFailed
 from tasksprint.api.jobs.definition import FILE_APPS, app_module
 from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.apps import App
+from tasksprint.basics.credential_places import REPOSITORIES
 from tasksprint.basics.names import MARKER, plain
 from tasksprint.storage.publish import publish
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome, Watcher, follow
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.wire.messages import JobUpdate
+
+LEFT_OUT = (
+    "The job did not get {}, because credentials are sent only if they are named. If it needs such a file, name it in "
+    "`files` of tasksprint.toml, or in a command."
+)
+LEFT_OUT_SHOWN = 5
 
 
 async def download(
@@ -51,6 +61,22 @@ def result_of(ended: Outcome | JobUpdate) -> Any:
     if ended.state != "done":
         raise JobFailed(f"the job {ended.state}: {plain(ended.error)}" if ended.error else f"the job {ended.state}")
     return json.loads(ended.values) if ended.values else None
+
+
+@contextmanager
+def naming_left_out(credentials: Sequence[str]) -> Iterator[None]:
+    """Add to a job's failure which credentials were not sent.
+
+    If its error mentions none, all but repositories are named, because a library may have taken defaults instead.
+    """
+    try:
+        yield
+    except JobFailed as error:
+        words = set(re.split(r"[^\w.-]+", str(error)))
+        names = [each for each in credentials if os.path.basename(each) in words]
+        if names := names or [each for each in credentials if os.path.basename(each) not in REPOSITORIES]:
+            error.args = (f"{error}\n{LEFT_OUT.format(', '.join(map(repr, names[:LEFT_OUT_SHOWN])))}",)
+        raise
 
 
 def default_output_folder(job_name: str) -> Path:

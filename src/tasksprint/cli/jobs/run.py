@@ -14,6 +14,7 @@ from tasksprint.api.connect import start_local
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
+from tasksprint.api.jobs.results import naming_left_out
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.job_arguments import parse_job, use_store_variables
 from tasksprint.cli.jobs.job_result import (
@@ -155,7 +156,8 @@ def run_and_show(job: JobDefinition, output: Path | str | None, cluster: dict[st
     if uses_store(job):
         cluster = {**cluster, "environment": variables_for_nodes()}
     try:
-        uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
+        with naming_left_out(job.left_out):
+            uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
     except Failure as failure:
         if failure.code > 128:  # A signal has ended the job.
             note_interruption(target)

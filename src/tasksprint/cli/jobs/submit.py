@@ -14,7 +14,7 @@ from tasksprint.api.jobs.definition import JobDefinition, app_of
 from tasksprint.api.jobs.input_report import input_totals
 from tasksprint.api.jobs.lookup import job_status
 from tasksprint.api.jobs.outages import through_outages
-from tasksprint.api.jobs.results import download
+from tasksprint.api.jobs.results import download, naming_left_out
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps import App
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
@@ -83,7 +83,8 @@ def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | 
                 click.echo(job_id)
             else:
                 click.echo(f"job {job_id}", err=True)
-                await _follow(connection, job_id, job.app, target, totals=input_totals(job))
+                with naming_left_out(job.left_out):
+                    await _follow(connection, job_id, job.app, target, totals=input_totals(job))
 
     cluster.run(work)
 
