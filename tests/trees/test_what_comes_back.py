@@ -126,8 +126,8 @@ def test_the_error_for_a_shared_database_suggests_an_actor_or_a_server(new_scrip
 
 @in_child
 def test_a_file_that_was_not_sent_is_not_overwritten(new_script):
-    write(".", {".env": "secret"})
-    (change,) = at_once(script := new_script(), lambda: write(".", {".env": "other"}))
+    write(".", {".hidden": "old"})
+    (change,) = at_once(script := new_script(), lambda: write(".", {".hidden": "other"}))
     with pytest.raises(Conflict, match="which it has not seen"):
         script.apply(change)
 

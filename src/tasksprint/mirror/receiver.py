@@ -32,6 +32,7 @@ def create(host: Host) -> StateReceiver:
 class MirrorReceiver:
     def __init__(self, host: Host) -> None:
         self._host, self._imported = host, ImportedModules(host.code, host.loggers, is_local=host.is_local)
+        host.code.is_mirrored = True
         self.main = Script(call_inputs.raw, self._imported.value, ScriptClasses(self._imported.defining_class))
         unsendable.find_original = self.main.imported.original
         self._resets = Resets(self.main) if host.resets_globals else None
@@ -86,8 +87,9 @@ class MirrorReceiver:
             code = stored_code.loads(source.code)  # This may delete files, which the import must not.
         may_hash = self.main.hashed().names or "hash" in bytecode.names_in(code)
         hashes = self.main.hashes.importing_script() if may_hash else nullcontext()
+        around = self._host.code.around_import(is_mirrored=True)
         try:
-            with self._imported.importing_script(), settings.preserved(), self._host.code.around_import(), hashes:
+            with self._imported.importing_script(), settings.preserved(), around, hashes:
                 self.main.imported.run(source, code)
         except (Exception, SystemExit) as error:
             if stored_code.is_foreign(source.code):  # The change of Python may be the cause, so the call waits.

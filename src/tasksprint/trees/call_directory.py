@@ -26,6 +26,7 @@ from tasksprint.trees.guard import Unavailable
 from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
 from tasksprint.trees.private_copy import Tree
+from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.site import Site
 from tasksprint.trees.verdict import is_machines, verdict_on
@@ -64,7 +65,7 @@ class CallDirectory:
         self._events: Events = {}
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
-        self._has_discarded = self._is_sparing = False
+        self._has_discarded = False
         self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
         self._settle()
 
@@ -138,18 +139,19 @@ class CallDirectory:
                 self._own.add_setup(self._compare(), self._tree)
 
     @contextmanager
-    def sparing(self) -> Iterator[None]:
+    def sparing(self, *, is_mirrored: bool = False) -> Iterator[None]:
         """Take back what an import in the block overwrites or deletes. The script's files have its effects already."""
-        if self._is_sparing:
+        if self.guard.importing is not None:
             yield
             return
         with self._unguarded():
             before, notes = self._compare().found if self.is_touched() else {}, self.guard.notes()
-        self._is_sparing = True
+        self.guard.importing = importing = RepeatedImport(is_mirrored=is_mirrored)
         try:
             yield
         finally:
-            self._is_sparing = False
+            self.guard.importing = None
+            importing.end()
             with self._unguarded():
                 found = self._compare().found if self.is_touched() else {}
                 changed = {path for path in {*before, *found} if before.get(path) != found.get(path)}

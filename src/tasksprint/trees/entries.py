@@ -11,7 +11,7 @@ from tasksprint.limits import MIB
 
 FILE, DIRECTORY, LINK = 1, 2, 3
 # Why the contents of a file or a directory have not been sent.
-HOME, TOO_LARGE, FURTHER, NO_ROOM, NOT_LISTED, UNREADABLE, CYCLE = range(1, 8)
+HOME, TOO_LARGE, FURTHER, NO_ROOM, NOT_LISTED, UNREADABLE, CYCLE, CREDENTIALS = range(1, 9)
 WRITE, APPEND, METADATA = range(3)  # What a call has done to a path. WRITE stands for any new state, or none.
 
 # A file that is not sent has its name, size, mode and time in a copy, and starts with this.

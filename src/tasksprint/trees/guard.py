@@ -4,6 +4,7 @@ It relies on audit events (https://docs.python.org/3/library/audit_events.html),
 libraries do not raise. Their reads are found afterwards, by `comparison`.
 """
 
+import errno
 import os
 import shlex
 import sys
@@ -20,6 +21,7 @@ from tasksprint.trees.comparison import APPENDED, LOOKED, READ, REWRITTEN, UPDAT
 from tasksprint.trees.entries import DIRECTORY, FILE
 from tasksprint.trees.paths_in_values import absolute_paths_in, texts_in
 from tasksprint.trees.private_copy import PrivateCopy, lstat
+from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parent_of, parents
 
 SHALLOW_MAX = 1_000  # The search for a relative path looks at every call, but only at this many objects.
@@ -39,6 +41,7 @@ REASONS = {  # Each may have a gap for the guard's advice.
     entries.NOT_LISTED: "it is in outputs=, but not in files=: {}",
     entries.UNREADABLE: "it cannot be read on the script's machine",
     entries.CYCLE: "it is a link to a directory that contains it: {}",
+    entries.CREDENTIALS: "credentials are sent only if they are named: {}",
 }
 
 
@@ -59,6 +62,7 @@ class Guard:
         self.unreadable: Sequence[str] = ()  # The script's paths that lead nowhere, or to other files.
         self.unwritable: Sequence[str] = ()
         self.exempt: Sequence[str] = ()  # The machine's own directories among those.
+        self.importing: RepeatedImport | None = None
         self.violation = ""  # The first error that has been raised, which the call may have caught.
         self.has_notes = False  # Whether there is a violation, or a path may have been written.
         self._uses: dict[str, int] = {}
@@ -139,7 +143,7 @@ class Guard:
             for path in absolute_paths_in(values, self.unreadable):
                 if self._is_blocked(path, self.unreadable, is_new=not os.path.lexists(path)):
                     return path, self.why_unreachable(path)
-        if may_be_relative and self._copy.unsent:
+        if may_be_relative and self._copy.unsent and any(map(self._is_withheld, self._scope.tops)):
             for text, is_path in texts_in(values, SHALLOW_MAX):
                 path = self._inside(_absolute(text)) if is_path or "/" in text or "." in text[1:] else ""
                 if path and self._is_withheld(path):
@@ -186,6 +190,8 @@ class Guard:
             use = APPENDED if flags & os.O_APPEND else REWRITTEN if flags & (os.O_TRUNC | os.O_EXCL) else UPDATED
             use |= READ * (access == os.O_RDWR and use == UPDATED)
             use |= LOOKED * (use == APPENDED and not SIZE_QUERIES.isdisjoint(_user_frame().f_code.co_names))
+        elif self.hides(path):
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
         if use & WRITTEN:
             self._on_change(name)
         elif self._is_blocked(path, self.unreadable) and os.path.isabs(name):
@@ -199,9 +205,16 @@ class Guard:
         if path and os.path.isabs(name) and self._is_blocked(path, self.unwritable, is_new=True):
             self._refuse(self.why_unreachable(path))
 
+    def hides(self, name: Any) -> bool:
+        """Return whether a path is a credential file that is not sent, and that the running import need not find."""
+        if self.importing is None:
+            return False
+        entry = self._copy.entries.get(self._inside(path := _absolute(name)) or path)
+        return entry is not None and entry.unsent == entries.CREDENTIALS and self.importing.may_miss_file()
+
     def on_absent(self, name: Any) -> None:
         """Take note that a call has asked for a path, and has been told that there is nothing."""
-        if path := _absolute(name):
+        if (path := _absolute(name)) and not self.hides(path):
             if path in self._copy.entries and self._is_blocked(path, self.unreadable) and not os.path.lexists(path):
                 self._refuse(self.why_unreachable(path))
             self.note(path, LOOKED)
@@ -286,7 +299,8 @@ def _noting(ask: Callable[..., Any]) -> Callable[..., Any]:
     def asked(*arguments: Any, **named: Any) -> Any:
         answer = None
         try:
-            return (answer := ask(*arguments, **named))
+            answer = ask(*arguments, **named)
+            return False if answer is True and arguments and _guards[-1].hides(arguments[0]) else answer
         finally:
             if not answer and arguments and _guards[-1].is_on:
                 _guards[-1].on_absent(arguments[0])

@@ -177,9 +177,9 @@ class ScriptDirectory:
         if self.copy is not None and not self.is_in_place:
             self.copy.guard.is_on = True
 
-    def importing(self) -> AbstractContextManager[None]:
+    def importing(self, *, is_mirrored: bool = False) -> AbstractContextManager[None]:
         """Return the context for an import that the script has made already."""
-        return nullcontext() if self.copy is None else self.copy.sparing()
+        return nullcontext() if self.copy is None else self.copy.sparing(is_mirrored=is_mirrored)
 
     def begin(self, *, is_cached: bool = False) -> None:
         """Start a call."""

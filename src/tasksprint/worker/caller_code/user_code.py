@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
 from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from inspect import CO_OPTIMIZED
@@ -119,7 +120,9 @@ class UserCode:
         self._versions: dict[str, str] = {}
         self.paths = MovedPaths(self.folder, {})
         self.locate: Callable[[str], str] = str  # Returns where this process finds a path of the script's directory.
-        self.around_import: Around = nullcontext  # The context for an import that the script has made already.
+        # Returns the context for an import that the script has made already.
+        self.around_import: Callable[..., AbstractContextManager[None]] = lambda **_: nullcontext()
+        self.is_mirrored = False  # Whether the modules get the script's values after their import.
         # Archive digest → whether the caller's original files are visible on this machine.
         self._is_shared: dict[str, bool] = {}
         self._tree, self._unpacked = "", list[Archive]()  # The directory of the unpacked files, and their archives.
@@ -255,7 +258,8 @@ class UserCode:
         if module is None:
             return None
         file, kind = self.paths.local(module.file), _HookedLoader if module.hook else _Loader
-        spec = ModuleSpec(name, kind(name, file, module, self.around_import) if file else None, origin=file or None)
+        around = partial(self.around_import, is_mirrored=self.is_mirrored)
+        spec = ModuleSpec(name, kind(name, file, module, around) if file else None, origin=file or None)
         spec.has_location = bool(file)
         if module.folders is not None:
             spec.submodule_search_locations = list(dict.fromkeys(map(self.paths.local, module.folders)))
