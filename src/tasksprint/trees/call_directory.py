@@ -19,7 +19,7 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from tasksprint.trees import comparison, scripts_paths, watcher
+from tasksprint.trees import comparison, databases, scripts_paths, watcher
 from tasksprint.trees.comparison import Comparison
 from tasksprint.trees.entries import APPEND, WRITE, Change, Edit, after, contents_of
 from tasksprint.trees.guard import Unavailable
@@ -213,7 +213,10 @@ class CallDirectory:
             if self.prefix and scripts_paths.translate(found, self.prefix):
                 found = self._compare()
             self._last = found
-            wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard)
+            if logged := databases.with_changed_log(found):
+                self._open()
+            unchanged = databases.only_read(logged, found, self._copy, self._tree)
+            wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard, unchanged)
             if not (wanted or refusal or (discarded and not self._has_discarded)):
                 return
             self._has_discarded |= bool(discarded)

@@ -2,6 +2,7 @@
 
 import os
 import tempfile
+from collections.abc import Container
 from typing import NamedTuple
 
 from tasksprint.trees.comparison import Comparison, Difference
@@ -20,10 +21,11 @@ class Verdict(NamedTuple):
     discarded: str  # The first new file outside the outputs.
 
 
-def verdict_on(found: Comparison, scope: Scope, copy: PrivateCopy, guard: Guard) -> Verdict:
+def verdict_on(found: Comparison, scope: Scope, copy: PrivateCopy, guard: Guard, unchanged: Container[str]) -> Verdict:
+    """The differences at the paths in `unchanged` do not count."""
     wanted, discarded = [], ""
     refusal = guard.violation or (guard.why_unsent(found.misused[0]) if found.misused else "")
-    for each in sorted(found.found.values()):
+    for each in sorted(it for it in found.found.values() if it.path not in unchanged):
         name = scope.shown(each.path)
         if copy.is_writable(each.path):
             if each.seen or each.left:
