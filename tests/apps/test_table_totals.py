@@ -52,7 +52,7 @@ def test_the_aggregates_of_a_collection_fail(read, sales):
 
 
 def cents(row):
-    return "all", int(row["cents"])
+    return "all", int(row["cents"] or 0)
 
 
 def sum_of(rows):
@@ -95,6 +95,31 @@ def test_each_compressed_file_has_its_own_total(read, tmp_path, sales, total):
 def test_a_row_without_the_label_or_the_sum_is_counted(read, tmp_path, sales, total, last, wanted):
     path = saved(tmp_path / "a.csv", f"id,city,cents\n1,Oslo,3\n2,Lima,5\n3,{last}\n")
     assert total(read(str(path))) == wanted
+
+
+@pytest.mark.parametrize("total", [total_of, sum_of])
+@pytest.mark.parametrize("split_bytes", [16, 1000])
+def test_notes_below_the_total_do_not_hide_it(read, tmp_path, sales, total, split_bytes):
+    path = str(saved(tmp_path / "a.csv", "year,cents\n2023,3\n2024,4\nTotal,7\nSource: the survey of 2024,\n"))
+    with pytest.raises(AssertionError, match="labelled 'Total', the sum of the rows above"):
+        total(read(path, split_bytes=split_bytes))
+    assert total(read(path, split_bytes=split_bytes, total_row="drop")) == 7
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "N,Oslo,3 N,Lima,4 N,Subtotal,7 S,Pune,5 S,Subtotal,5 Grand_Total,,12",
+        "N,Oslo,3 N,Lima,4 N_Total,,7 S,Pune,5 S_Total,,5 Total,,12",
+        "N,Oslo,3 N,Lima,4 N_Total,,7 S,Pune,5 S_Total,,5",
+        "N,,7 ,Oslo,3 ,Lima,4 S,,5 ,Pune,5 Grand_Total,,12",
+    ],
+)
+@pytest.mark.parametrize("total", [total_of, sum_of])
+def test_subtotals_fail_an_aggregate(read, tmp_path, sales, total, rows):
+    path = saved(tmp_path / "a.csv", "region,city,cents\n" + rows.replace(" ", "\n").replace("_", " "))
+    with pytest.raises(AssertionError, match="has subtotals: use --total-row keep, and filter"):
+        total(read(str(path)))
 
 
 def test_a_row_that_is_filtered_out_or_only_copied_does_no_harm(read, sales):

@@ -62,6 +62,23 @@ def test_a_labelled_row_that_is_not_the_sum_is_neither_dropped_nor_silently_kept
         without_total(saved(tmp_path / "t.csv", ROWS + end))
 
 
+@pytest.mark.parametrize(
+    "notes",
+    [
+        "Source: ONS\n", "\nSource: Survey 2024,\n", "Source: ONS, 2024\n", '"Prices of\n2024",\n* provisional,\n',
+        "Note: the total is rounded,\n,\nSource:,ONS\n",
+    ],
+)  # fmt: skip
+@pytest.mark.parametrize("split", [7, 30, 1000])
+def test_the_notes_below_a_total_are_dropped_with_it(tmp_path, notes, split):
+    assert without_total(saved(tmp_path / "t.csv", SALES + notes), split=split) == [300, 450, 400, 50]
+
+
+@pytest.mark.parametrize("split", [7, 30, 1000])
+def test_rows_without_numbers_stay_if_no_total_precedes_them(tmp_path, split):
+    assert without_total(saved(tmp_path / "t.csv", ROWS + "Rome,\n"), split=split) == [300, 450, 400, 50, None]
+
+
 def test_the_option_is_checked(tmp_path):
     path = str(saved(tmp_path / "t.csv", SALES))
     with pytest.raises(InputError, match="--total-row is an option for tables"):

@@ -1,6 +1,7 @@
 """Parse CSV and JSON Lines with pyarrow, as long as its result is certain to equal that of the row reader."""
 
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, pairwise
 from typing import Any
@@ -19,7 +20,10 @@ from tasksprint.data.inputs.options import ReadOptions
 from tasksprint.data.inputs.segments import BLOCK_BYTES, STEP_BYTES, Segment, Unit, first_start, own_segments, segments
 from tasksprint.data.inputs.shape import respelled
 from tasksprint.data.inputs.tables.column_types import STRING, Misfit, Rules, TableSchema, converted, texts
+from tasksprint.data.inputs.total_rows import TAIL_ROWS, Row
 from tasksprint.native.batches import rows_end
+
+TAIL_BYTES = 8 << 10  # The notes below a total row have at most this size.
 
 Parsed = tuple[Any, int]  # A table, and the position in the content up to which the file has been read.
 
@@ -29,11 +33,11 @@ class Irregular(Exception):
 
 
 def csv_tables(
-    content: Content, options: ReadOptions, schema: TableSchema, limit: int, drops: Callable[[dict[str, str]], bool]
+    content: Content, options: ReadOptions, schema: TableSchema, limit: int, dropped: Callable[[list[Row]], int]
 ) -> Iterator[Parsed]:
     """Yield the rows that start in this task's range. The columns are strings, and empty cells are null.
 
-    `drops` gets all cells of the last row, and returns whether to leave it out.
+    `dropped` gets all cells of the last rows, and returns how many to leave out.
     """
     if content.span[1] == 0:
         return
@@ -49,18 +53,30 @@ def csv_tables(
     # A repeated header needs no search if it would not fit into the columns' types.
     is_searched = header and all(_fits(cell, schema, name, options) for name, cell in header.items())
     pieces = (each for each in _whole_rows(content, unit, dialect, data_start) if each[0].lstrip(b"\r\n"))
-    for (data, position), following in pairwise(chain(pieces, [None])):  # type: ignore[misc]
+    for (data, position), following in pairwise(chain(_with_whole_tail(pieces), [None])):  # type: ignore[misc]
         table = _csv_table(data, layout, wanted)
         if is_searched and _may_repeat(table, header):
             raise Irregular
-        yield table[:-1] if following is None and drops(_last_row(data, layout)) else table, position
+        yield table if following else table[: len(table) - dropped(_last_rows(data, layout))], position
 
 
-def _last_row(data: bytes, layout: Layout) -> dict[str, str]:
-    line = data.rstrip(b"\r\n").rpartition(b"\n")[2]
-    text = (data if line.count(b'"') % 2 else line).decode("utf-8", "surrogateescape")  # The row may have more lines.
-    *_, cells = filter(None, layout.dialect.reader(layout.dialect.lines(text), strict=False))
-    return dict(zip(layout.names, cells, strict=False))
+def _with_whole_tail(pieces: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, int]]:
+    """Join the last pieces while they are small, so that a total row is in one piece with the notes below it."""
+    held: list[tuple[bytes, int]] = []
+    for piece in pieces:
+        held.append(piece)
+        while sum(len(data) for data, _ in held[1:]) >= TAIL_BYTES:
+            yield held.pop(0)
+    if held:
+        yield b"".join(data for data, _ in held), held[-1][1]
+
+
+def _last_rows(data: bytes, layout: Layout) -> list[Row]:
+    start = data.rfind(b"\n", 0, max(len(data) - TAIL_BYTES, 0)) + 1
+    start = 0 if data.count(b'"', start) % 2 else start  # A row may have several lines.
+    lines = layout.dialect.lines(data[start:].decode("utf-8", "surrogateescape"))
+    rows = deque(filter(None, layout.dialect.reader(lines, strict=False)), TAIL_ROWS)
+    return [dict(zip(layout.names, cells, strict=False)) for cells in rows]
 
 
 def _fits(cell: str, schema: TableSchema, name: str, options: ReadOptions) -> bool:

@@ -147,7 +147,7 @@ class _Reader:
         if self._form == "jsonl":
             return json_tables(content, schema, self._limit)
         self._spelling.may_have_semicolons = b";" in content.head
-        return csv_tables(content, self._options, schema, self._limit, self._last.drops)
+        return csv_tables(content, self._options, schema, self._limit, self._last.dropped)
 
     def _spelled(self, names: list[str]) -> list[str]:
         return respelled(names, self.schema.fields.names) if self._options.exact else names

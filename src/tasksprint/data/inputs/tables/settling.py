@@ -38,7 +38,7 @@ from tasksprint.data.inputs.tables.column_types import (
 from tasksprint.data.inputs.tables.decimal_marks import Witness, disagreement, is_ambiguous, witness_in
 from tasksprint.data.inputs.tables.declaring import Declaration, advice, declaration_of, declared
 from tasksprint.data.inputs.tables.inference import Reading, reading_of, spelling_for
-from tasksprint.data.inputs.total_rows import label_in
+from tasksprint.data.inputs.total_rows import footer_length
 from tasksprint.sdk import TaskFailed
 
 PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.
@@ -125,8 +125,10 @@ class Sample:
             rows = [item for item in items if type(item) is dict]
             if items and not rows:
                 raise InputError(f"{self.path} has values such as {items[0]!r:.60}, but no rows with named columns")
-            if options.total_row == "drop" and form in TABLE_TEXT_FORMATS and rows and label_in(rows[-1]) is not None:
-                rows.pop()  # Its label must not turn a column of years or dates into text.
+            if options.total_row == "drop" and form in TABLE_TEXT_FORMATS:
+                del rows[
+                    len(rows) - footer_length(rows) :
+                ]  # Its label must not turn a column of years or dates into text.
             self.is_sparse |= form not in TABLE_TEXT_FORMATS
             if rows and form in TABLE_TEXT_FORMATS and (names := self._spelled(list(rows[0]))) != list(rows[0]):
                 rows = [dict(zip(names, row.values(), strict=True)) for row in rows]
