@@ -2,6 +2,7 @@ import asyncio
 import gc
 import json
 import os
+import pwd
 import resource
 import subprocess
 import sys
@@ -485,3 +486,14 @@ def test_an_exited_child_leaves_no_reference_cycle(play: Play, processes: Proces
         play(scenario())
     finally:
         gc.enable()
+
+
+def test_a_child_gets_the_login_of_its_daemon_or_else_of_the_account(monkeypatch: pytest.MonkeyPatch) -> None:
+    account, given = pwd.getpwuid(os.geteuid()), {"USER": "ann", "LOGNAME": "ann", "SHELL": "/bin/zsh", "HOSTNAME": "a"}
+    for name in given:
+        monkeypatch.delenv(name, raising=False)
+    assert [clean_environment().get(name) for name in given] == [*[account.pw_name] * 2, account.pw_shell, None]
+    assert "USER" not in clean_environment({inheritance.ENVIRONMENT: "1"}), "a pool's worker would lack it too"
+    for name, value in given.items():
+        monkeypatch.setenv(name, value)
+    assert given.items() <= clean_environment().items()

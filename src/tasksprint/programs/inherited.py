@@ -2,9 +2,11 @@
 
 import contextlib
 import os
+import pwd
 import resource
 import site
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 
 from tasksprint.programs import gpus, slurm_allocation
@@ -22,6 +24,7 @@ MACHINE_VARIABLES = (
     "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
     *slurm_allocation.VARIABLES,
 )  # fmt: skip
+LOGIN_VARIABLES = ("USER", "LOGNAME", "USERNAME", "SHELL", "HOSTNAME")  # Paths such as /scratch/$USER need these.
 
 
 def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -31,8 +34,9 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     however, programs inherit all variables, as the workers of a process pool do.
     """
     inherits = inheritance.ENVIRONMENT in os.environ or inheritance.ENVIRONMENT in (extra or {})
-    names = os.environ if inherits else MACHINE_VARIABLES
-    environment = {name: os.environ[name] for name in names if name in os.environ}
+    names = os.environ if inherits else (*MACHINE_VARIABLES, *LOGIN_VARIABLES)
+    environment = {} if inherits else dict(_of_account(os.geteuid()))
+    environment.update((name, os.environ[name]) for name in names if name in os.environ)
     environment.setdefault("PATH", "/usr/local/bin:/usr/bin:/bin")
     environment["LANG"] = os.environ.get("LANG", "C.UTF-8")
     environment.setdefault("PYTHONHASHSEED", "0")
@@ -43,6 +47,16 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     if root not in site.getsitepackages() and root not in path.split(os.pathsep):
         environment["PYTHONPATH"] = f"{path}{os.pathsep}{root}" if path else root
     return environment
+
+
+@cache
+def _of_account(user: int) -> Mapping[str, str]:
+    """Return what a login would set. A daemon in a container, or one that cron has started, may lack these."""
+    try:
+        account = pwd.getpwuid(user)
+    except KeyError:
+        return {}
+    return {"USER": account.pw_name, "LOGNAME": account.pw_name, "SHELL": account.pw_shell or "/bin/sh"}
 
 
 @contextlib.contextmanager

@@ -55,7 +55,8 @@ def become(user: pwd.struct_passwd, folders: Sequence[Path], private: str) -> No
     os.setgroups(groups)
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)
-    os.environ.update(HOME=user.pw_dir, USER=user.pw_name, LOGNAME=user.pw_name)
+    os.environ.update(HOME=user.pw_dir, USER=user.pw_name, LOGNAME=user.pw_name, SHELL=user.pw_shell or "/bin/sh")
+    os.environ.pop("USERNAME", None)
 
 
 def _why_unusable(folder: Path, user: pwd.struct_passwd, groups: list[int]) -> str:
