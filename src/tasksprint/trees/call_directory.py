@@ -217,14 +217,15 @@ class CallDirectory:
                 self._open()
             unchanged = databases.only_read(logged, found, self._copy, self._tree)
             wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard, unchanged)
-            if not (wanted or refusal or (discarded and not self._has_discarded)):
+            stranded = self.guard.stranded()
+            if not (wanted or refusal or stranded or (discarded and not self._has_discarded)):
                 return
             self._has_discarded |= bool(discarded)
             size = ENTRY_BYTES + sum(2 * ENTRY_BYTES + (it.left.size - it.intact if it.left else 0) for it in wanted)
             writer = PackWriter(stream(size))
             self._edits = [] if refusal else [found.edit(each, self.scope.shown(each.path), writer) for each in wanted]
             self._mark_times(has_times=has_times)
-            writer.finish([Change(number, self._edits, refusal, os.fsencode(discarded))])
+            writer.finish([Change(number, self._edits, refusal, os.fsencode(discarded), os.fsencode(stranded))])
 
     def _mark_times(self, *, has_times: bool) -> None:
         now_ns = self._site.now_ns()

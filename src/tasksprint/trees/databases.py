@@ -48,9 +48,9 @@ def _has_same_pages(path: str, found: Comparison, copy: PrivateCopy, tree: Tree)
         or not all(it and it.kind == FILE and not it.unsent for it in seen)
     ):
         return False
-    if (change := found.found.get(path)) is not None:
-        if change.left is None or change.seen is None or change.left.mode != change.seen.mode:
-            return False
+    change = found.found.get(path)
+    if change is not None and not (change.left and change.seen and change.left.mode == change.seen.mode):
+        return False
     old, new = partial(_old_contents, copy, tree), partial(_new_contents, copy)
     with suppress(ValueError, OSError, DamagedPack):  # No pack has what an actor's own steps have written.
         old_log, new_log = _Log(old(path + LOG)), _Log(new(path + LOG))

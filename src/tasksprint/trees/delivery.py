@@ -23,6 +23,7 @@ from tasksprint.trees.open_files import OpenFiles
 from tasksprint.trees.packs import Pack
 from tasksprint.trees.private_copy import kind_of, lstat
 from tasksprint.trees.scope import Scope, child_of, is_below_any, parent_of, parents
+from tasksprint.trees.stranded import STRANDED, is_stranded
 
 MALFORMED = "the list of its files is malformed"
 BeforeWriting = Callable[[dict[str, int]], None]
@@ -83,6 +84,8 @@ class Delivery:
         try:
             if staged.change.refusal:
                 raise Refused(staged.change.refusal)
+            if staged.change.stranded and is_stranded(file := os.fsdecode(staged.change.stranded)):
+                raise Refused(STRANDED.format(file))
             due = self._conflicts.due(staged.steps, call, files := OpenFiles())
             for record in before_writing:
                 record({step.name: now.st_size if now else 0 for step, now in due if step.edit.how == APPEND})

@@ -52,6 +52,7 @@ class Change(Struct, array_like=True, gc=False):
     edits: list[Edit]
     refusal: str = ""  # If the call has broken a rule, the text of its error. It then has no edits.
     discarded: bytes = b""  # The first new file outside the outputs that the call's worker has discarded.
+    stranded: bytes = b""  # A file that it has left in what may be a temporary directory of the script.
 
 
 def after(old: Entry | None, edit: Edit, now_ns: int) -> Entry | None:

@@ -23,12 +23,13 @@ from tasksprint.trees.paths_in_values import absolute_paths_in, texts_in
 from tasksprint.trees.private_copy import PrivateCopy, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parent_of, parents
+from tasksprint.trees.stranded import TemporaryFolders
 
 SHALLOW_MAX = 1_000  # The search for a relative path looks at every call, but only at this many objects.
 NOTES_MAX = 100_000  # Beyond this, a call's reads are not noted.
 # These read the script's sources and list `sys.path` for their own purposes, and can do without.
 MACHINERY = ("importlib", "linecache", "tokenize", "pkgutil", "pkg_resources", "zipimport", "_frozen_importlib")
-CHANGING = ("os.mkdir", "os.rmdir", "os.chmod", "os.utime", "os.truncate")  # Their first argument is the path.
+CHANGING = ("os.rmdir", "os.chmod", "os.utime", "os.truncate")  # Their first argument is the path.
 GO_BETWEENS = ("tasksprint.trees", "pathlib")  # The search for who uses a path looks past these modules.
 # These tell whether an open file is empty, and raise no event. A function that has them counts as having asked.
 SIZE_QUERIES = frozenset({"tell", "fstat"})
@@ -66,10 +67,12 @@ class Guard:
         self.violation = ""  # The first error that has been raised, which the call may have caught.
         self.has_notes = False  # Whether there is a violation, or a path may have been written.
         self._uses: dict[str, int] = {}
+        self._temporary = TemporaryFolders(scope.roots)
         self._handlers: dict[str, Callable[..., None]] = {
             "open": self._on_open, "os.listdir": self._on_list, "os.scandir": self._on_list,
             "os.rename": self._on_rename, "os.remove": self._on_remove, "os.system": self._on_shell,
             "subprocess.Popen": self._on_program, "sqlite3.connect": self._on_database,
+            "os.mkdir": self._on_mkdir, "tempfile.mkdtemp": self._on_mkdtemp,
             **dict.fromkeys(CHANGING, self._on_change),
         }  # fmt: skip
         _guards.append(self)
@@ -96,8 +99,14 @@ class Guard:
         self._uses = {it: use for it, use in self._uses.items() if self._inside(os.path.realpath(it)) not in paths}
 
     def reset(self) -> None:
-        if self._uses or self.violation:
+        if self._uses or self.violation or self.has_notes:
             self._uses, self.violation, self.has_notes = {}, "", False
+            self._temporary.made.clear()
+
+    def stranded(self) -> str:
+        """Return a file that the call has left in what may be a temporary directory of the script, or ""."""
+        written = [path for path, use in self._uses.copy().items() if use & WRITTEN and not self._inside(path)]
+        return self._temporary.left(written)
 
     def refuse_later(self, reason: str) -> None:
         """Make the running call fail, whatever it returns."""
@@ -204,6 +213,15 @@ class Guard:
         path = _absolute(name) if self.unwritable else ""
         if path and os.path.isabs(name) and self._is_blocked(path, self.unwritable, is_new=True):
             self._refuse(self.why_unreachable(path))
+
+    def _on_mkdir(self, name: Any, _: int, folder: int) -> None:
+        self._on_change(name)
+        if folder == -1 and (path := _absolute(name)) and not self._inside(path):
+            self._temporary.on_mkdir(path)
+            self.has_notes |= bool(self._temporary.made)
+
+    def _on_mkdtemp(self, name: Any) -> None:
+        self._temporary.on_mkdtemp(_absolute(name))
 
     def hides(self, name: Any) -> bool:
         """Return whether a path is a credential file that is not sent, and that the running import need not find."""
