@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from tests.loops import Play
 from tests.programs.witness import Watched, gone
-from tests.waiting import TIMEOUT_S, wait_until
+from tests.waiting import TIMEOUT_S, wait_until, wait_until_async
 
 from tasksprint.apps.commands.spawn import Spawner
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB
@@ -478,8 +478,8 @@ def test_an_exited_child_leaves_no_reference_cycle(play: Play, processes: Proces
         await one.has("exit")
         child = weakref.ref(one.child)
         del one
-        await asyncio.sleep(0)
-        assert child() is None
+        # The thread that waits without a pidfd, or a timer that retries the autogroup, may hold it a little longer.
+        await wait_until_async(lambda: child() is None, "only the cycle collector would free the child")
 
     gc.disable()
     try:
