@@ -65,7 +65,11 @@ _DERIVED = {
     "pandas.core.generic.NDFrame": "_is_copy",
     "torch.optim.optimizer.Optimizer": "step _opt_called _zero_grad_profile_name",
     "sympy.core.basic.Basic": "_assumptions",
+    "sklearn.feature_extraction.text._VectorizerMixin": "_stop_words_id",
+    "scipy.spatial._qhull.Delaunay": "_transform _vertex_to_simplex _vertex_neighbor_vertices",
 }
+# scikit-learn's trees count their queries in these items of their state. See `__getstate__` in `_binary_tree.pxi.tp`.
+_COUNTING_TREES, _COUNTERS = ("sklearn.neighbors._kd_tree", "sklearn.neighbors._ball_tree"), slice(7, 11)
 
 
 def _name(kind: type) -> str:
@@ -135,6 +139,14 @@ def derived(kind: type) -> frozenset[str]:
         names.update(_DERIVED.get(_name(base), "").split())
         names.update(name for name, each in vars(base).items() if _is_cached_property(type(each)))
     return frozenset(names)
+
+
+def without_counters(kind: type, state: Any) -> Any:
+    """Return an object's pickled state without the statistics that merely reading the object advances."""
+    is_counting = type(state) is tuple and kind.__module__ in _COUNTING_TREES
+    if is_counting and all(type(each) is int for each in state[_COUNTERS]):
+        return state[: _COUNTERS.start] + state[_COUNTERS.stop :]
+    return state
 
 
 def _is_cached_property(kind: type) -> bool:

@@ -337,6 +337,34 @@ def test_a_changed_result_of_a_cached_function_prevents_a_save_but_a_new_one_doe
     assert script(tmp_path, text).stdout.splitlines() == ["None", "None", f"{refusal} registry", f"{refusal} Single"]
 
 
+@pytest.mark.slow
+@pytest.mark.warns
+def test_using_a_cached_model_does_not_change_it(tmp_path):
+    pytest.importorskip("sklearn")
+    text = """
+        import functools, tasksprint
+        from scipy.interpolate import LinearNDInterpolator
+        from sklearn.feature_extraction.text import HashingVectorizer
+        from sklearn.neighbors import KNeighborsClassifier
+        POINTS, LABELS = [[0, 0], [0, 1], [1, 0], [1, 1]], [0, 1, 0, 1]
+        @functools.lru_cache
+        def neighbours(tree): return KNeighborsClassifier(1, algorithm=tree).fit(POINTS, LABELS)
+        @functools.lru_cache
+        def others(): return HashingVectorizer(), LinearNDInterpolator(POINTS, LABELS)
+        class Server:
+            def predict(self):
+                [neighbours(each).predict(POINTS) for each in ("kd_tree", "ball_tree")]
+                others()[0].transform(["a text"]), others()[1](0.5, 0.5)
+            def fit(self): neighbours("kd_tree").fit(POINTS[::-1], LABELS)
+        with tasksprint.Executor(1) as ex:
+            server = ex.actor(Server)
+            for method in (server.predict, server.fit):
+                method().result()
+                print("cached function" in str(ex.save(server).exception()))
+    """
+    assert script(tmp_path, text).stdout.split() == ["False", "True"]
+
+
 def test_an_actor_that_puts_a_generators_state_back_has_not_seeded_it(ex, counter):
     def draw_aside():
         state = random.getstate()

@@ -180,7 +180,7 @@ class ExactTraversal(_Traversal):
 
     def _relevant(self, state: Any, kind: type) -> Any:
         if type(state) is not dict:
-            return state
+            return transient.without_counters(kind, state)
         derived = transient.derived(kind)
         return {
             name: each for name, each in state.items() if name not in derived and not transient.is_cache(kind, name)
