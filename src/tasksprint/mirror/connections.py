@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from functools import cache
 from typing import Any
 
+from tasksprint.mirror.engines import is_engine, listeners_of
 from tasksprint.pickling import layout
 
 # How a worker learns whether it has a setting: it asks SQLite, or it has it if it has imported the script, or never.
@@ -38,8 +39,10 @@ def lacking(settings: Sequence[Setting], own: Any, *, has_script: bool) -> tuple
 
 
 def ask(connection: Any) -> dict[str, str]:
-    """Return the settings of an open SQLite connection or cursor, each with the name by which code would make it."""
+    """Return the settings of an engine, or an open SQLite connection or cursor, each with its name in code."""
     with suppress(Exception):  # It may be closed, or belong to another thread.
+        if is_engine(type(connection)):
+            return dict.fromkeys(listeners_of(connection), "")
         sqlite: Any = layout.global_at("sqlite3", "Connection")
         if isinstance(connection, layout.global_at("sqlite3", "Cursor")):
             connection = connection.connection

@@ -65,6 +65,7 @@ _DERIVED = {
     "pandas.core.generic.NDFrame": "_is_copy",
     "torch.optim.optimizer.Optimizer": "step _opt_called _zero_grad_profile_name",
     "sympy.core.basic.Basic": "_assumptions",
+    "sqlalchemy.engine.base.Engine": "dispatch",  # With a listener, `_has_events` is set too.
     "sklearn.feature_extraction.text._VectorizerMixin": "_stop_words_id",
     "scipy.spatial._qhull.Delaunay": "_transform _vertex_to_simplex _vertex_neighbor_vertices",
 }

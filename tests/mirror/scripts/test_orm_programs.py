@@ -97,3 +97,40 @@ def test_an_indirect_change_to_a_table_is_an_error(tmp_path):
     look = "def look(): return Pet.__name__, link.c.keys()"
     with refused("a copy of 'link' would be incomplete"):
         run(tmp_path, (MODELS + look, "for it in [link]: it.append_column(Column('age'))", "look"), "local")
+
+
+ENGINE = MODELS.replace('"sqlite://", poolclass=QueuePool', '"sqlite:///pets.db"')
+READ = """
+def by_session():
+    with Session() as session:
+        return session.query(Owner).count()
+def by_engine():
+    with engine.connect() as link:
+        return link.execute(select(Owner.id)).all(), link.exec_driver_sql("pragma foreign_keys").scalar()
+"""
+FILL = (
+    "Base.metadata.drop_all(engine); Base.metadata.create_all(engine)\n"
+    "    with Session.begin() as session: session.add(Owner())"
+)
+
+
+LISTEN = "event.listen(engine, 'connect', lambda link, _: link.execute('pragma foreign_keys=1'))"
+
+
+@pytest.mark.parametrize(("top", "calls"), [("", "by_engine, by_session"), ("", "by_session"), (LISTEN, "by_engine")])
+def test_the_guarded_code_may_use_a_global_engine(tmp_path, cluster, top, calls):
+    test_a_program_has_the_result_of_fork_and_no_warning(tmp_path, cluster, (ENGINE + top + READ, FILL, calls))
+
+
+@pytest.mark.parametrize("call", ["by_engine", "by_session"])
+@pytest.mark.parametrize(
+    ("guarded", "lacking"),
+    [
+        (f"{LISTEN}; {FILL}", "for 'connect'"),
+        (f"{FILL}\n    with engine.connect() as link: link.exec_driver_sql('pragma foreign_keys=1')", "foreign_keys=1"),
+    ],
+    ids=["listener", "pragma"],
+)
+def test_the_guarded_code_may_not_configure_its_connections(tmp_path, guarded, lacking, call):
+    with refused("lacks the script's", lacking):
+        run(tmp_path, (ENGINE + READ, guarded, call), "local")

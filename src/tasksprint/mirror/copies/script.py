@@ -216,11 +216,11 @@ class Script:
 
     def _compare_with_copy(self, name: str, imported: Any) -> None:
         """Note a difference if an imported global lacks something that even its copy has. Both go through a pickle."""
-        from tasksprint.pickling.copy_check import lost_state
+        from tasksprint.mirror.engines import lost_apart_from_use
 
         lost = []
         with suppress(Exception):  # It may lie inside another such part, which has been compared instead.
-            lost = lost_state(self._copy_of(name), trial_copies.copy_of(imported))
+            lost = lost_apart_from_use(self._copy_of(name), trial_copies.copy_of(imported))
         if lost:
             differences.note(
                 f"{name}{lost[0]} is different in a worker's import of the script, and a copy of {name!r} would be "

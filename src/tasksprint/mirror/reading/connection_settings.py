@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import Any
 
 from tasksprint.mirror.connections import ASKED, GUARDED, IMPORTED, Setting, ask, is_connection
+from tasksprint.mirror.engines import is_engine
 from tasksprint.mirror.reading import passed_code
 from tasksprint.mirror.reading.resolved_paths import Code
 from tasksprint.mirror.reading.script_code import ScriptCode
@@ -44,7 +45,9 @@ class GlobalConnections:
     def settings_in(self, value: Any, script: ScriptCode) -> list[tuple[layout.Route, list[Setting]]]:
         """Return the route to each connection in a global, with its settings."""
         parts = islice(layout.walk(value), layout.SEARCHED_OBJECTS)
-        found = {(route, id(part)): part for route, _, part in parts if is_connection(type(part))}
+        found = {
+            (route, id(part)): part for route, _, part in parts if is_connection(type(part)) or is_engine(type(part))
+        }
         new = {key: each for key, each in found.items() if key not in self._known}
         self._known.update(zip(new, settings_of([*new.values()], script), strict=True))
         return [(key[0], self._known[key]) for key in found]
@@ -69,11 +72,19 @@ def settings_of(connections: Sequence[Any], script: ScriptCode, blank: Set[Any] 
         yield from ((text, ASKED) for text, word in asked.items() if word not in words)
         for code, effect, text in past:
             is_its = any(it is connection for each in code.spellings(effect.path) for it in code.objects_on(each))
-            if is_its and text not in repeated and (not asked or effect.path[-1] in UNASKED_METHODS):
+            is_its = is_its and (not asked or effect.path[-1] in UNASKED_METHODS)
+            if is_engine(type(connection)):  # The statement stays in effect on a connection in the pool.
+                is_its = (code.code, effect) in guarded and _may_use_engine(code, effect)
+            if is_its and text not in repeated:
                 where = f"{text} in line {effect.lines.start} of {basename(code.code.co_filename)}"
                 yield where, GUARDED if (code.code, effect) in guarded else IMPORTED
 
     return [list(of_one(each)) for each in connections]
+
+
+def _may_use_engine(code: Code, effect: Effect) -> bool:
+    known = [it for it in code.objects_on(effect.path) if is_connection(type(it))]
+    return effect.path[-1] in EXECUTING and all(type(it).__module__.startswith("sqlalchemy.") for it in known)
 
 
 def statements_of(code: Code, effect: Effect) -> list[str]:
