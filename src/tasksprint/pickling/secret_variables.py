@@ -8,6 +8,7 @@ import os
 import pickle
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from tasksprint.pickling import blobs, call_inputs
@@ -20,16 +21,18 @@ def salted(value: Any) -> tuple[Any, bytes]:
     return value, os.urandom(SALT_BYTES)
 
 
-def stand_in(environment: Mapping[str, str]) -> str:
-    """Return the blob that a replay passes in place of the input."""
-    return blobs.text(blobs.VALUE, pickle.dumps((dict(environment), b"")))
+def stand_in(environment: Mapping[str, str], folder: str) -> str:
+    """Return the blob that a replay passes in place of the input. It has the replay's directory instead of a salt."""
+    return blobs.text(blobs.VALUE, pickle.dumps((dict(environment), folder)))
 
 
 def load(number: int, names: list[str]) -> dict[str, str | None]:
     """Return the variables in the running call's input `number`. Pickles refer to this function."""
     values, salt = call_inputs.result(number)
-    if not salt:
-        print(f"tasksprint: {replay_notice(names, values)}", file=sys.stderr)
+    if isinstance(salt, str):
+        with suppress(FileExistsError):  # The node loads them again after it has restarted with these variables.
+            os.mkdir(os.path.join(salt, f"noticed{number}"))
+            print(f"tasksprint: {replay_notice(names, values)}", file=sys.stderr)
     return {name: values.get(name) for name in names}
 
 

@@ -64,6 +64,21 @@ class JobHistory:
         arguments = _arguments(line) if self.is_executor_job else {}
         return [line.inputs[arguments["given_by"].index(number)] for number in arguments.get("secrets", ())]
 
+    def layer_inputs(self, line: TaskLine) -> list[InputLine]:
+        """Return the inputs in which a call has got the script's directory."""
+        arguments = _arguments(line) if self.is_executor_job else {}
+        return [line.inputs[arguments["given_by"].index(number)] for number in _layer_numbers(arguments)]
+
+    def with_present_directory(self, line: TaskLine) -> TaskLine:
+        """Return a call that takes the script's directory from this machine, where it has the earlier calls' files."""
+        arguments = _arguments(line) if self.is_executor_job else {}
+        if "layers" not in (files := arguments.get("files") or {}):
+            return line
+        layers, given = _layer_numbers(arguments), zip(arguments.get("given_by", ()), line.inputs, strict=True)
+        kept = {number: each for number, each in given if number not in layers}
+        arguments |= {"given_by": list(kept), "files": files | {"layers": {}, "earlier": [], "is_present": True}}
+        return msgspec.structs.replace(line, args=msgspec.Raw(json.dumps(arguments)), inputs=list(kept.values()))
+
     def timed_tasks(self) -> set[int]:
         """Return the tasks whose results may differ between runs even if the user's function is deterministic.
 
@@ -88,6 +103,11 @@ class JobHistory:
 
 def _arguments(line: TaskLine) -> dict[str, Any]:
     return json.loads(bytes(line.args)) or {}
+
+
+def _layer_numbers(arguments: Mapping[str, Any]) -> list[int]:
+    sources = (arguments.get("files") or {}).get("layers", {}).values()
+    return [it for each in sources if not isinstance(each, str) for it in (each if isinstance(each, list) else [each])]
 
 
 def merge_task_logs(job_id: str, texts: Iterable[bytes], program: bytes) -> JobHistory:

@@ -32,6 +32,8 @@ from tasksprint.wire.node_protocol import run as run_line
 from tasksprint.wire.results import Piece, Result, piece_digest, result_digest
 from tasksprint.wire.task_log import InputLine, TaskLine
 
+OWN_VARIABLES, PRESENT_DIRECTORY = "your shell's variables", "the script's directory as it is now"
+
 
 class TaskReplayer:
     """Runs recorded tasks of one job in a local node. Call `close` afterwards."""
@@ -59,7 +61,12 @@ class TaskReplayer:
         self._fetcher = Fetcher(connection.identity) if connection is not None else None
         self._log = log
         self._node = LocalNode(self._processes, job.about.node, self._work, job=job.about.job, log=self._forward_output)
-        self._silent = False
+        self._silent = self._has_own_variables = self._has_present_directory = False
+
+    @property
+    def substitutes(self) -> list[str]:
+        """Describes what the tasks have got in place of what the cluster does not keep."""
+        return [OWN_VARIABLES] * self._has_own_variables + [PRESENT_DIRECTORY] * self._has_present_directory
 
     def close(self) -> None:
         if self._fetcher is not None:
@@ -104,10 +111,22 @@ class TaskReplayer:
         needed: dict[int, None] = {}
         work = [number]
         while work:
-            for each in self._inputs_of(self._job.task(work.pop())):
-                if not bytes(each.value) and each.task not in needed and not await self._fetch(each):
+            for each in self._inputs_of(user := self._job.task(work.pop())):
+                if bytes(each.value) or each.task in needed or await self._fetch(each):
+                    continue
+                if each.task in self._job.tasks:
                     needed[each.task] = None
                     work.append(each.task)
+                elif each in self._job.layer_inputs(user):
+                    self._has_present_directory = True
+                else:
+                    raise ReplayError(
+                        f"task {number} ({line.name}) cannot be replayed, because the cluster no longer has an input, "
+                        f"and no client has a record of task {each.task} that made it: it was data that the caller "
+                        "uploaded, or its client has left"
+                    )
+        if self._has_present_directory:
+            self._log(f"tasksprint: the job's files are not kept, so the call gets {PRESENT_DIRECTORY}\n")
         self._silent = True
         for task in sorted(needed):
             self._log(
@@ -143,6 +162,7 @@ class TaskReplayer:
 
     def _run_of(self, number: int) -> Run:
         line: TaskLine = self._job.task(number)
+        line = self._job.with_present_directory(line) if self._has_present_directory else line
         inputs = [self._input(each) for each in self._inputs_of(line)]
         return Run(
             number, 1, line.name, bytes(line.args), inputs, line.seed, str(self._folder / "tasks" / f"{number}.1")
@@ -152,7 +172,8 @@ class TaskReplayer:
         """Return a task's inputs, with this process's environment in place of the values of the job's variables."""
         if not (secret := self._job.secret_inputs(line)):
             return line.inputs
-        own = Raw(encode(secret_variables.stand_in(os.environ)))
+        self._has_own_variables = True
+        own = Raw(encode(secret_variables.stand_in(os.environ, str(self._folder))))
         return [replace(each, value=own) if each in secret else each for each in line.inputs]
 
     def _input(self, line: InputLine) -> Input:

@@ -53,6 +53,7 @@ class ScriptDirectory:
         self.copy: CallDirectory | None = None  # It is that of the running task. In place, only a view has one.
         self._view: CallDirectory | None = None
         self._earlier: list[Pack] = []
+        self._present: dict[str, Source] = {}  # The layers of a replay.
         self._inherited: list[Change] = []
         self._change: bytes | File = b""
         self._check_s = monotonic() + FILE_FRESH_MS / 1000
@@ -93,7 +94,16 @@ class ScriptDirectory:
         kept += [os.path.dirname(os.path.dirname(__file__)), *(it for it in sys.path if it.endswith("-packages"))]
         with self._work.using_disk("copy the script's directory"):
             kind = {"is_view": self.is_in_place, "is_seen": self._is_seen}
-            return CallDirectory(self.scope, self._parent, _layers(request), kept=kept, **kind)
+            return CallDirectory(self.scope, self._parent, self._layers(request), kept=kept, **kind)
+
+    def _layers(self, request: Request) -> dict[str, Any]:
+        if not request.get("is_present"):
+            return {name: _LazySource(each) for name, each in request["layers"].items()}
+        if not self._present:
+            from tasksprint.trees.present import present_layers
+
+            self._present = present_layers(self.scope, self._parent, is_view=self.is_in_place)
+        return {name: lambda each=each: each for name, each in self._present.items()}
 
     def _observer(self, roots: Iterable[str]) -> Any:
         names = (re.escape(os.path.basename(each).encode("utf-8", "surrogatepass")) for each in roots)
@@ -140,7 +150,7 @@ class ScriptDirectory:
         assert self.copy is not None
         with self._work.using_disk("update the copy of the script's directory"):
             self._earlier = _packs(request.get("earlier", ()))
-            self._inherited = self.copy.show(_layers(request), self._earlier, request.get("delivered", 0))
+            self._inherited = self.copy.show(self._layers(request), self._earlier, request.get("delivered", 0))
             if monotonic() < self._check_s:
                 return False
             size, was_damaged = self.copy.repair()
@@ -305,10 +315,6 @@ class ScriptDirectory:
 
 def _piece(packed: bytes | File) -> str | File:
     return packed if isinstance(packed, File) else b2a_base64(packed, newline=False).decode()
-
-
-def _layers(request: Request) -> dict[str, Any]:
-    return {name: _LazySource(each) for name, each in request["layers"].items()}
 
 
 class _LazySource:

@@ -103,7 +103,34 @@ def test_a_replay_of_a_call_takes_the_variables_from_its_own_environment(cluster
     (task,) = (number for number, line in history.tasks.items() if "getenv" in line.name)
     monkeypatch.setitem(cluster.environment, "GIVEN", "of-the-replay")
     done = command(cluster, "replay", job, str(task))
-    assert "of-the-replay" in done.stdout and "values of GIVEN are not kept" in done.stderr
+    assert "of-the-replay" in done.stdout and done.stderr.count("values of GIVEN are not kept") == 1
+    assert "because the replay has your shell's variables" in done.stderr and "not deterministic" not in done.stderr
+
+
+def read_and_write(name):
+    Path("written").write_text("1")
+    return Path(name).read_text()[:3]
+
+
+def test_a_replay_takes_the_files_that_the_cluster_has_deleted_from_the_scripts_directory(
+    cluster, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    Path("large").write_text("old" + secrets.token_hex(25_000))
+    before = {job.id for job in cluster.api.jobs()}
+    with cluster.executor() as executor:
+        assert executor.submit(read_and_write, "large").result() == "old"
+        executor.submit(len, executor.put(os.urandom(50_000))).result()
+    (job,) = {job.id for job in cluster.api.jobs()} - before
+    history = cluster.api._call(lambda connection: from_cluster(connection, job))
+    tasks = {line.name: str(number) for number, line in history.tasks.items()}
+    Path("large").write_text("new")
+    os.remove("written")
+    done = command(cluster, "replay", job, tasks["read_and_write"])
+    assert done.stdout == "'new'\n" and "as it is now" in done.stderr and "not deterministic" not in done.stderr
+    assert not Path("written").exists()
+    with pytest.raises(AssertionError, match=f"task {tasks['len']} .len. cannot be replayed"):
+        command(cluster, "replay", job, tasks["len"])
 
 
 def test_the_coordinators_erase_what_the_commands_of_map_have_got(cluster, monkeypatch):

@@ -93,7 +93,7 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
     """Run one task of a job again on this machine, with its original inputs, seed and program."""
     from tasksprint.pickling.secret_variables import replay_notice
     from tasksprint.replay import debugger
-    from tasksprint.replay.task_replay import TaskReplayer
+    from tasksprint.replay.task_replay import OWN_VARIABLES, TaskReplayer
 
     folder = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=temporary_parent()))
     debugged: list[list[str]] = []
@@ -109,7 +109,8 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
                     await replayer.prepare_for_debugger(task, debugger.debugger_command(jobs[0].about.node))
                 )
             else:
-                _print_result(await replayer.run(task), jobs[0], task, output)
+                result = await replayer.run(task)
+                _print_result(result, jobs[0], task, output, [OWN_VARIABLES] * bool(names) + replayer.substitutes)
         finally:
             replayer.close()
 
@@ -131,9 +132,13 @@ def _print_call_result(piece: Any) -> None:
         click.echo(value[2] or value[1], err=True)
 
 
-def _print_result(result: Result, job: JobHistory, task: int, output: Path | None) -> None:
-    """Print the result of a replayed task, save its files in `output`, and compare it with the original."""
+def _print_result(result: Result, job: JobHistory, task: int, output: Path | None, substitutes: list[str]) -> None:
+    """Print the result of a replayed task, save its files in `output`, and compare it with the original.
+
+    `substitutes` describes the inputs that may differ from the original ones.
+    """
     from tasksprint.storage.publish import publish
+    from tasksprint.worker.file_requests import WROTE
 
     files = {key: piece.path for key, piece in result.pieces.items() if piece.is_file and piece.path}
     values = {key: json.loads(piece.read()) for key, piece in result.pieces.items() if not piece.is_file}
@@ -155,6 +160,13 @@ def _print_result(result: Result, job: JobHistory, task: int, output: Path | Non
         click.echo("the same result as in the original run", err=True)
     elif original.digest and task in job.timed_tasks():
         click.echo("not compared with the original run, because this task's record depends on timing", err=True)
+    elif original.digest and job.is_executor_job and WROTE in result.pieces:
+        click.echo(
+            "not compared with the original run, because this call's record has the times of its files", err=True
+        )
+    elif original.digest and substitutes:
+        cause = " and ".join(dict.fromkeys(substitutes))
+        click.echo(f"a different result from the original run, perhaps because the replay has {cause}", err=True)
     elif original.digest:
         click.echo("a different result from the original run: the task is not deterministic", err=True)
 
