@@ -121,3 +121,33 @@ def test_a_guests_programs_work_without_the_home_and_the_passwords_of_the_daemon
         owners = script(project, CALLS, "of-owner", TASKSPRINT_HOME=cluster.environment["TASKSPRINT_HOME"])
         assert owners.stdout == "True True b a b 12\n"
     assert [each.name for each in (tmp_path / "account").glob("of-*")] == ["of-owner"]
+
+
+TEMPORARY = """
+import os, pathlib, tempfile, tasksprint
+
+def work(folder):
+    os.makedirs(folder, exist_ok=True)
+    pathlib.Path(folder, "part").write_text("1")
+
+if __name__ == "__main__":
+    with tasksprint.Executor("login") as ex, tempfile.TemporaryDirectory() as folder:
+        print(ex.submit(os.path.expandvars, "/scratch/$USER/out").result())
+        print("name that directory in outputs=" in str(ex.submit(work, folder).exception()))
+    with tempfile.TemporaryDirectory() as folder, tasksprint.Executor("login", outputs=[folder]) as ex:
+        print(ex.submit(work, folder).result(), os.listdir(folder))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("bwrap"), reason="needs bubblewrap")
+def test_a_guests_call_has_a_login_and_loses_no_file_in_the_scripts_temporary_directory(tmp_path):
+    (project := tmp_path / "project").mkdir()
+    with TokenCluster(tmp_path) as cluster:
+        cluster.environment |= {"TASKSPRINT_SANDBOX": "", "USER": "account"}
+        cluster.coordinator("a")
+        cluster.start("client", "client", "--slots", "1", "--listen", "127.0.0.1:0")
+        token = cluster.command("token", "--role", "submitter", "--user", "bob").strip()
+        bob = {"TASKSPRINT_HOME": str(tmp_path / "bob")}
+        assert done_here("login", token, folder=project, environment=bob).returncode == 0
+        assert script(project, TEMPORARY, **bob).stdout == "/scratch/account/out\nTrue\nNone ['part']\n"
