@@ -43,7 +43,9 @@ def test_a_file_that_the_script_will_not_find_is_an_error(new_script, call):
     with tempfile.TemporaryDirectory() as folder:
         with pytest.raises(Refused, match=rf"has written '{folder}/.*a' on its own machine.* outputs="):
             on_other_machine(script, worker, call, folder)
-        worker.call(lambda: call(folder))  # A machine may share the directory.
+        _, change = worker.run(lambda: call(folder))  # A machine may share the directory,
+        subprocess.run(["find", folder, "-type", "f", "-delete"], check=True)  # and the file may be gone by now.
+        script.apply(change)
 
 
 @in_child
@@ -59,3 +61,4 @@ def test_scratch_files_and_the_directories_of_machines_are_none(new_script):
         return own
 
     assert worker.run(in_own_directory)[1] == b""
+    assert worker.run(lambda: by_python(script.folder / "machine/journals"))[1] == b""

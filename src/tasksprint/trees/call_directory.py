@@ -29,6 +29,7 @@ from tasksprint.trees.private_copy import Tree
 from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.site import Site
+from tasksprint.trees.stranded import inodes_above
 from tasksprint.trees.verdict import is_machines, verdict_on
 from tasksprint.trees.watcher import Events
 
@@ -225,7 +226,8 @@ class CallDirectory:
             writer = PackWriter(stream(size))
             self._edits = [] if refusal else [found.edit(each, self.scope.shown(each.path), writer) for each in wanted]
             self._mark_times(has_times=has_times)
-            writer.finish([Change(number, self._edits, refusal, os.fsencode(discarded), os.fsencode(stranded))])
+            outside = os.fsencode(discarded), os.fsencode(stranded), inodes_above(stranded)
+            writer.finish([Change(number, self._edits, refusal, *outside)])
 
     def _mark_times(self, *, has_times: bool) -> None:
         now_ns = self._site.now_ns()

@@ -84,7 +84,7 @@ class Delivery:
         try:
             if staged.change.refusal:
                 raise Refused(staged.change.refusal)
-            if staged.change.stranded and is_stranded(file := os.fsdecode(staged.change.stranded)):
+            if (file := os.fsdecode(staged.change.stranded)) and is_stranded(file, staged.change.inodes):
                 raise Refused(STRANDED.format(file))
             due = self._conflicts.due(staged.steps, call, files := OpenFiles())
             for record in before_writing:

@@ -1,7 +1,7 @@
 """The entries of a tree, and the changes of calls. Packs store these records, so a new field needs a default."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -52,7 +52,8 @@ class Change(Struct, array_like=True, gc=False):
     edits: list[Edit]
     refusal: str = ""  # If the call has broken a rule, the text of its error. It then has no edits.
     discarded: bytes = b""  # The first new file outside the outputs that the call's worker has discarded.
-    stranded: bytes = b""  # A file that it has left in what may be a temporary directory of the script.
+    stranded: bytes = b""  # A file that it has left in what may be a temporary directory of the script,
+    inodes: Sequence[int] = ()  # and the numbers of the directories above it.
 
 
 def after(old: Entry | None, edit: Edit, now_ns: int) -> Entry | None:

@@ -56,7 +56,10 @@ class Unavailable(RuntimeError):
 class Guard:
     """The guard of one copy. It acts while it `is_on`."""
 
-    def __init__(self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], *, is_overlay: bool) -> None:
+    def __init__(
+        self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], own: Sequence[str], *, is_overlay: bool
+    ) -> None:
+        """`own` has the directories that the worker itself uses."""
         self._scope, self._copy, self._mounted, self._is_overlay = scope, copy, mounted, is_overlay
         self.is_on = False
         self.advice = "name what the calls read in files=[...]"
@@ -67,7 +70,7 @@ class Guard:
         self.violation = ""  # The first error that has been raised, which the call may have caught.
         self.has_notes = False  # Whether there is a violation, or a path may have been written.
         self._uses: dict[str, int] = {}
-        self._temporary = TemporaryFolders(scope.roots)
+        self._temporary = TemporaryFolders([*scope.roots, *own])
         self._handlers: dict[str, Callable[..., None]] = {
             "open": self._on_open, "os.listdir": self._on_list, "os.scandir": self._on_list,
             "os.rename": self._on_rename, "os.remove": self._on_remove, "os.system": self._on_shell,

@@ -8,7 +8,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 from tasksprint.limits import RAM_DISK
@@ -25,8 +25,9 @@ _may_be_random = re.compile(r"[a-z0-9_]{8}").search  # See `_RandomNameSequence`
 class TemporaryFolders:
     """The worker's side."""
 
-    def __init__(self, roots: Collection[str]) -> None:
-        self._roots, self._places = roots, {tempfile.gettempdir(), "/tmp", "/var/tmp", RAM_DISK}
+    def __init__(self, ignored: Collection[str]) -> None:
+        """`ignored` has the paths of the scope, and the worker's own directories."""
+        self._ignored, self._places = ignored, {tempfile.gettempdir(), "/tmp", "/var/tmp", RAM_DISK}
         self._own: dict[str, None] = {}
         self.made: set[str] = set()  # Those that the running call has created, or made sure of.
 
@@ -47,24 +48,32 @@ class TemporaryFolders:
 
     def _may_be_scripts(self, folder: str) -> bool:
         inside = [folder[len(place) :] for place in self._places if is_below(folder, place)]
-        if not any(map(_may_be_random, inside)) or is_below_any(folder, self._roots):
+        if not any(map(_may_be_random, inside)) or is_below_any(folder, self._ignored):
             return False
         return not any(each in self._own for each in (folder, *parents(folder)))
 
 
-def is_stranded(file: str) -> bool:
-    """Return whether the script lacks a file that a worker has reported, but has a `mkdtemp` directory above it."""
+def inodes_above(file: str) -> list[int]:
+    """Return the numbers of a file's directories, or [] if it is gone. They show whether a machine shares one."""
+    with suppress(OSError):
+        return [os.lstat(each).st_ino for each in parents(file)] if file else []
+    return []
+
+
+def is_stranded(file: str, inodes: Sequence[int]) -> bool:
+    """Return whether the script lacks a file that a worker has reported, and has its own `mkdtemp` directory there."""
     place = tempfile.gettempdir()
     if not os.path.isabs(file) or os.path.lexists(file):
         return False
-    return any(_is_of_mkdtemp(each) for each in parents(file) if each != place and is_below(each, place))
+    folders = zip(parents(file), inodes, strict=False)
+    return any(_is_of_mkdtemp(each, inode) for each, inode in folders if each != place and is_below(each, place))
 
 
-def _is_of_mkdtemp(folder: str) -> bool:
+def _is_of_mkdtemp(folder: str, workers_inode: int) -> bool:
     with suppress(OSError, ValueError):
         about = os.lstat(folder)
         is_private = (about.st_mode & ~stat.S_ISGID, about.st_uid) == (stat.S_IFDIR | stat.S_IRWXU, os.geteuid())
-        return is_private and bool(_may_be_random(os.path.basename(folder)))
+        return is_private and about.st_ino != workers_inode and bool(_may_be_random(os.path.basename(folder)))
     return False
 
 
