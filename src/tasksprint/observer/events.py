@@ -1,0 +1,72 @@
+"""What the observer reports: the ways in which a path was used, and what was there at that moment."""
+
+import os
+import stat
+import sys
+from contextlib import suppress
+from typing import NamedTuple
+
+# The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
+# followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.
+TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED = (1 << bit for bit in range(9))
+WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED
+# Further events. PACKAGE has the name of an installed top-level module that a program has opened, and HINDERED the path
+# of a program that cannot work while it is observed. BLIND says why uses may have been missed.
+PACKAGE, HINDERED, BLIND = (1 << bit for bit in range(9, 12))
+
+# With these flags, which have no effect on reading a file, `open` does not stop. That saves most of its time.
+UNOBSERVED = os.O_DSYNC | os.O_ASYNC | os.O_NOCTTY
+
+
+class Stamp(NamedTuple):
+    """What `stat` says of a path. For a link, it describes the target, with the mode 0 if that is missing."""
+
+    mode: int
+    size: int
+    modified_ns: int
+    changed_ns: int
+    inode: int
+    link: bytes  # The text of a link, or b"".
+
+    @property
+    def is_file(self) -> bool:
+        return stat.S_ISREG(self.mode)
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+
+class Event(NamedTuple):
+    use: int
+    path: bytes  # It is absolute, and has no `.` or `..`.
+    stamp: Stamp | None = None  # None if the path was absent.
+    is_of_program: bool = False  # Whether another process than the observed one has made it.
+    names: list[bytes] | None = None  # The entries of a directory that was listed.
+
+
+def stamp_of(path: bytes) -> Stamp | None:
+    link = b""
+    try:
+        if stat.S_ISLNK((about := os.lstat(path)).st_mode):
+            link = os.readlink(path)
+            about = os.stat(path)
+    except OSError, ValueError:
+        return Stamp(0, 0, 0, 0, 0, link) if link else None
+    return stamp_from(about, link)
+
+
+def own_stamp_of(path: bytes) -> Stamp | None:
+    """Like `stamp_of`, but quicker in an observed process."""
+    if sys.platform == "linux":
+        with suppress(OSError, ValueError):
+            descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | UNOBSERVED)
+            about = os.fstat(descriptor)
+            os.close(descriptor)
+            if not stat.S_ISLNK(about.st_mode):
+                return stamp_from(about)
+    return stamp_of(path)
+
+
+def stamp_from(about: os.stat_result, link: bytes = b"") -> Stamp:
+    return Stamp(about.st_mode, about.st_size, about.st_mtime_ns, about.st_ctime_ns, about.st_ino, link)

@@ -1,0 +1,47 @@
+"""Decides which paths the observer leaves out: those of the system, of Python's installation and of TaskSprint."""
+
+import os
+import re
+import sys
+from collections.abc import Iterable
+
+COUNTED, LEFT_OUT, OF_PACKAGES = range(3)
+SYSTEM = (
+    "/bin", "/dev", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/proc", "/run", "/sbin", "/snap",
+    "/sys", "/usr", "/var/cache", "/var/db", "/var/run",
+)  # fmt: skip
+DATA_IN_SYSTEM = ("/dev/shm", "/run/media")
+_PACKAGES = re.compile(rb"/(?:site|dist)-packages(?:/|$)")
+# Bytecode, and the semaphores and shared memory of `multiprocessing`.
+_TRANSIENT = re.compile(rb"/__pycache__(?:/|$)|^/dev/shm/(?:sem\.|psm_|pym-)")
+_OF_SQLITE = (b"-journal", b"-shm")  # A database has these beside it only while it is in use.
+
+
+class Places:
+    """The innermost of the listed directories decides, so a project may lie in `/usr/src`, and have a `.venv`."""
+
+    def __init__(self, counted: Iterable[str], left_out: Iterable[str]) -> None:
+        of_python = sys.prefix, sys.base_prefix, os.path.dirname(os.__file__)
+        home, ours = os.path.expanduser("~"), os.path.dirname(os.path.dirname(__file__))
+        others = [each for each in (*SYSTEM, *of_python, ours, *left_out) if each not in ("/", home)]
+        self._kinds = kinds = dict.fromkeys(_spellings(others), LEFT_OUT)
+        kinds |= dict.fromkeys(_spellings([*DATA_IN_SYSTEM, *counted]), COUNTED)
+        self._innermost = re.compile(b"(?:%b)(?=/|$)" % b"|".join(map(re.escape, sorted(kinds, key=len, reverse=True))))
+
+    def kind_of(self, path: bytes) -> int:
+        if _TRANSIENT.search(path) or (path.endswith(_OF_SQLITE) and os.path.isfile(path.rpartition(b"-")[0])):
+            return LEFT_OUT
+        if _PACKAGES.search(path):
+            return OF_PACKAGES
+        return self._kinds[found[0]] if (found := self._innermost.match(path)) else COUNTED
+
+
+def package_in(path: bytes) -> bytes:
+    """Return the top-level module to which a path of the kind OF_PACKAGES belongs, or b""."""
+    first = _PACKAGES.split(path)[-1].partition(b"/")[0]
+    name, _, ending = first.partition(b".")
+    return name if os.fsdecode(name).isidentifier() and (not ending or ending.endswith((b"py", b"so"))) else b""
+
+
+def _spellings(paths: Iterable[str]) -> list[bytes]:
+    return [os.fsencode(each) for path in paths for each in (os.path.abspath(path), os.path.realpath(path))]
