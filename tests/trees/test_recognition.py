@@ -31,7 +31,7 @@ def test_only_a_client_that_has_proved_the_mark_knows_it_later(project, event, m
         marks = [(path, identity, (0, True), *rest) for path, identity, _, *rest in marks]  # It has changed since.
     assert client(project).sees(marks)
     if event == "reboot":
-        monkeypatch.setattr(sharing, "_kernel", lambda: "another")
+        monkeypatch.setattr(sharing, "running_kernel", lambda: "another")
     else:
         restore(project)
     assert client(project).sees(marks)

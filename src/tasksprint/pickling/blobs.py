@@ -119,7 +119,7 @@ def write(stream: io.FileIO, kind: str, pickled: bytes, buffers: Buffers) -> int
     return size
 
 
-def file_parts(kind: str, pickled: bytes, buffers: Buffers) -> list[bytes | memoryview]:
+def file_parts(kind: str, pickled: bytes | memoryview, buffers: Buffers) -> list[bytes | memoryview]:
     """Return the bytes of a large blob's file, without copying them."""
     sizes = [len(pickled), *(buffer.nbytes for buffer in buffers)]
     head = struct.pack(f"<8sQ{len(sizes)}Q", kind.encode(), len(buffers), *sizes)

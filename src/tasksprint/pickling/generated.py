@@ -26,12 +26,16 @@ def is_generated(kind: type, name: str) -> bool:
     member = vars(kind)[name]
     function = getattr(member, "__func__", member) if isinstance(member, classmethod | staticmethod) else member
     if type(function) is FunctionType:
-        code = vars(function).get("__wrapped__", function) if name == "__repr__" else function
-        is_method = type(code) is FunctionType and translation.is_generated(Identity.of(code.__code__))
-        return is_method or "_tuple_new" in function.__globals__ or function.__globals__.get("__name__") in _HOMES
+        return is_generated_method(function, name)
     if isinstance(kind, enum.EnumType):
         return name in kind.__members__ or (_is_reserved(name) and not name.startswith("__"))
     return False
+
+
+def is_generated_method(function: FunctionType, name: str) -> bool:
+    code = vars(function).get("__wrapped__", function) if name == "__repr__" else function
+    is_method = type(code) is FunctionType and translation.is_generated(Identity.of(code.__code__))
+    return is_method or "_tuple_new" in function.__globals__ or function.__globals__.get("__name__") in _HOMES
 
 
 def _is_reserved(name: str) -> bool:

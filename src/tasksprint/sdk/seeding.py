@@ -25,9 +25,11 @@ _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `se
 _WATCHED = ("random", "numpy.random", "torch")
 DEFAULT_RNG = "numpy.random.default_rng"
 SALTED = (*_WATCHED, DEFAULT_RNG)
+OF_INITIALIZER = "initializer"  # It stands for a generator that an initializer has seeded.
 _SETTERS = {"random": "setstate", "numpy.random": "set_state"}
 _GETTERS = {"random": "getstate", "numpy.random": "get_state"}
 _READ_STATES_MAX = 8
+_AFTER_SEEDING = 0x80000000, 624  # The first word of a Mersenne Twister, and its position, until it is used.
 
 _salts: dict[str, int] = {}
 _latest: dict[str, Any] = {}  # The argument with which we have last seeded `random` and numpy.
@@ -91,6 +93,7 @@ class UsersSeeds:
     def __init__(self) -> None:
         self.modules: set[str] = set()
         self.is_watching = False
+        self.mixed: set[str] = set()  # See `mix_into_tasks`.
         self.of_task = frozenset[str]()  # The generators that the user's code has seeded at all since this task began.
         # The latest states that the block has read from our generators. Putting one back is not seeding.
         self.read_states: list[Any] = []
@@ -125,7 +128,7 @@ class UsersSeeds:
         from hashlib import sha256
 
         _salts.update({name: int.from_bytes(sha256(state).digest()[:8]) for name, state in self.states().items()})
-        self.modules = set()
+        self.mixed, self.modules = self.mixed | self.modules, set()
 
     def states(self) -> dict[str, bytes]:
         return {name: pickled_state(name) for name in sorted(self.modules)}
@@ -224,11 +227,31 @@ def drawn_states() -> dict[str, Any]:
                 found[name] = state
     if "numpy.random" in _latest and (count := sys.modules["numpy.random"].default_rng.made[1]):
         found[DEFAULT_RNG] = count
-    if (torch := torch_seeds.module) is not None:
-        fresh = torch.Generator().manual_seed(torch.initial_seed()).get_state()
-        if torch_seeds.is_users or not torch.equal(fresh, torch.get_rng_state()):
-            found["torch"] = pickled_state("torch")
+    if _has_torch_drawn():
+        found["torch"] = pickled_state("torch")
     return found
+
+
+def drawn_from() -> set[str]:
+    """Return the generators that the task has used or seeded. This takes only a few microseconds for each."""
+    found = set(users_seeds.of_task)
+    if "random" in _latest:
+        words = sys.modules["_random"].Random.getstate(sys.modules["random"]._inst)
+        found |= set() if (words[0], words[-1]) == _AFTER_SEEDING else {"random"}
+    if "numpy.random" in _latest:
+        state = (numpy := sys.modules["numpy.random"]).get_bit_generator().state["state"]
+        found |= set() if "pos" in state and (state["key"][0], state["pos"]) == _AFTER_SEEDING else {"numpy.random"}
+        found |= {DEFAULT_RNG} if getattr(numpy.default_rng, "made", (0, 1))[1] else set()
+    if not users_seeds.mixed.isdisjoint(found):
+        found.add(OF_INITIALIZER)
+    return found | {"torch"} if _has_torch_drawn() else found
+
+
+def _has_torch_drawn() -> bool:
+    if (torch := torch_seeds.module) is None:
+        return False
+    fresh = torch.Generator().manual_seed(torch.initial_seed()).get_state()
+    return torch_seeds.is_users or not torch.equal(fresh, torch.get_rng_state())
 
 
 def continue_from(states: Mapping[str, Any]) -> None:

@@ -63,12 +63,19 @@ def has_entry(mark: Mark) -> bool:
 
 def is_on_network(path: str) -> bool:
     """Return whether other machines may change the path. Only Linux tells."""
-    real, kind = os.path.realpath(path), ""
-    with suppress(OSError), open("/proc/self/mounts", errors="surrogateescape") as mounts:
-        places = {fields[1].replace("\\040", " "): fields[2] for fields in map(str.split, mounts)}
-        while (kind := places.get(real, "")) == "" and real != "/":
-            real = os.path.dirname(real)
+    kind, _ = mount_of(path)
     return kind.startswith(NETWORK_TYPES) and kind != "fuse.fuse-overlayfs"
+
+
+def mount_of(path: str) -> tuple[str, list[str]]:
+    """Return the type and the options of a path's file system. Outside Linux, both are empty."""
+    real = os.path.realpath(path)
+    with suppress(OSError, KeyError), open("/proc/self/mounts", errors="surrogateescape") as mounts:
+        places = {it[1].replace("\\040", " "): (it[2], it[3].split(",")) for it in map(str.split, mounts)}
+        while real not in places and real != "/":
+            real = os.path.dirname(real)
+        return places[real]
+    return "", []
 
 
 def _directory_at(path: str) -> str:
@@ -88,7 +95,7 @@ def _mark(folder: str) -> Mark:
         first = next(each for each in entries if not each.name.startswith("."))
         witness = first.name, first.stat(follow_symlinks=False).st_ino
     user = os.geteuid() if os.access(folder, os.W_OK) else None
-    identity = _kernel(), found.st_dev, found.st_ino
+    identity = running_kernel(), found.st_dev, found.st_ino
     return folder, identity, (found.st_ctime_ns, is_new), is_on_network(folder), witness, user
 
 
@@ -101,7 +108,7 @@ def _sees(mark: Mark) -> bool:
         os.close(descriptor)
     if found.st_ino != inode:
         return False
-    if (kernel, device) == (_kernel(), found.st_dev) or (is_new and found.st_ctime_ns == changed_ns):
+    if (kernel, device) == (running_kernel(), found.st_dev) or (is_new and found.st_ctime_ns == changed_ns):
         return True
     if found.st_ctime_ns < changed_ns or not (is_networks or is_on_network(path)):
         return False
@@ -109,7 +116,7 @@ def _sees(mark: Mark) -> bool:
 
 
 @cache
-def _kernel() -> str:
+def running_kernel() -> str:
     """Return a text that differs for each running kernel."""
     with suppress(OSError), open("/proc/sys/kernel/random/boot_id") as file:
         return file.read().strip()

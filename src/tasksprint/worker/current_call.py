@@ -13,6 +13,7 @@ class CurrentCall:
         self.nested: Any = None  # The call's `nested_calls.NestedCalls`, or None until it submits one.
         self.nested_count = 0  # The number of nested calls that it has submitted.
         self.sender_run: Any = None  # The call's `sending.Run`, or None until it calls an actor.
+        self.recorder: Any = None  # With `resume=`, the process's `uses.recorder.Recorder`.
 
     def begin(self, task: Any, spreads: int = 0) -> None:
         self.task, self.spreads, self.process, self.seed = task, spreads, os.getpid(), task.seed

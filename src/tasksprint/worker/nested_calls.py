@@ -68,6 +68,7 @@ class Ran(NamedTuple):
     took_s: float = 0.0
     files: bytes = b""
     calls_actors: bool = False
+    uses: Sequence[Any] = ()  # With `resume=`, the facts of these calls.
 
 
 _means_s: dict[str, float] = {}  # The moving average of the duration of a call, by function name.
@@ -154,13 +155,15 @@ class NestedCalls:
             answers = pickle.loads(sending.ask(sending.NESTED, pickle.dumps(tuple(handover))))
         ran = [(part, Ran(*answer)) for part, answer in zip(parts, answers, strict=True) if answer is not None]
         self._stays = len(ran) < len(parts)
-        for part, (outcomes, took_s, _, calls_actors) in ran:
+        for part, (outcomes, took_s, _, calls_actors, uses) in ran:
             for position, call in enumerate(part):
                 self._outcomes[call.number] = outcomes[position % len(outcomes)]  # A failed task has only one.
                 del self._pending[call.number]
             _measure(part[0], took_s / len(part))
             if calls_actors:
                 sending.current_run()
+            if uses:
+                current.recorder.adopt(uses)
         running.add_changes(handover.files, [each.files for _, each in ran if each.files])
 
     def _packed(self, parts: list[list[NestedCall]], workers: int) -> Handover | None:

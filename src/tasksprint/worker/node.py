@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from tasksprint.legacy.worker.calls_0_2 import StoredCalls
     from tasksprint.worker.actors.actors import ActorNode
     from tasksprint.worker.actors.streams import StreamNode
+    from tasksprint.worker.uses.facts import Report
 
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
 
@@ -193,6 +194,8 @@ class Calls(Node):
             if seeding.users_seeds.modules:  # The initializer has just seeded them.
                 seeding.users_seeds.mix_into_tasks()
                 self._tasksprint._seed(self._tasksprint.seed)
+            if (recorder := worker.recorder) is not None:
+                recorder.begin_task()
             spreads = 0 if self._tasksprint.is_rerun else nested_slots  # The script has forgotten an ended call.
             if journal:
                 return self._run_range(function, arguments, spreads, (journal, limit_s), copies_checkpoints)
@@ -207,17 +210,17 @@ class Calls(Node):
                 worker.files.begin(is_cached=keeps_files)
                 call.files = worker.files
                 worker.check_paths(called, positional, named)
-            value = called(*positional, **named)
-            if current.nested is not None:
-                current.nested.complete(value)
-            if os.getpid() != self._process:
-                os._exit(0)  # The function forked and this is the child. Only the parent may reply.
+            value, report = self._called(called, positional, named)
+            if recorder is not None and report is not None and is_nested:
+                value, report = tuple(nested_calls.Ran(*value)._replace(uses=recorder.all_facts(report))), None
             written = {} if worker.files is None or is_nested else worker.files.pieces(is_repeated=voted or is_cached)
             if voted:  # The replicas must agree on the result.
                 notices.issue_here()
             else:
                 value = worker.with_notices(value)
             pickled, buffers = self._pickled_result(value, called, durable)
+            if recorder is not None and report is not None and not voted:
+                pickled += recorder.trailer(report)
             result = {"value": result_files.of_value(self._tasksprint, pickled, buffers)}
             if is_cached and FILES in written and isinstance(result["value"], str):
                 # The cache would otherwise keep only the value, in the log.
@@ -241,6 +244,24 @@ class Calls(Node):
                 worker.files.end()
             result_pieces.current = None
             worker.output.end()
+
+    def _called(self, called: Callable[..., Any], positional: Any, named: Any) -> tuple[Any, Report | None]:
+        """Run a call and its nested calls. With `resume=`, also return what it has used."""
+        if (recorder := self._worker.recorder) is not None:
+            recorder.begin()
+        try:
+            value = called(*positional, **named)
+            if current.nested is not None:
+                current.nested.complete(value)
+        except BaseException:
+            if recorder is not None and os.getpid() == self._process:
+                recorder.on_raised((positional, named))
+            raise
+        if os.getpid() != self._process:
+            os._exit(0)  # The function forked and this is the child. Only the parent may reply.
+        if recorder is None:
+            return value, None
+        return value, recorder.end((positional, named), has_nested=current.nested is not None)
 
     def _run_step(
         self,
@@ -418,17 +439,18 @@ class Calls(Node):
                 outputs.begin()
                 call.files = outputs
                 self._worker.check_paths(called, positional, None)
-            value = called(*positional) if self._invoke is None else self._invoke(called, *positional)
-            if current.nested is not None:
-                current.nested.complete(value)
-            if os.getpid() != self._process:
-                os._exit(0)
+            value, report = self._called(
+                called if self._invoke is None else partial(self._invoke, called), positional, {}
+            )
             self._worker.check_return()
             files = b"" if outputs is None else outputs.packed(ranges.RESULT_BYTES)
             # Looking for effects takes as long as a short call, so only the first item of a range does it.
             value = self._worker.with_notices(value) if self._is_first_item else notices.attach(value)
             self._is_first_item = False
-            if type(value) not in blobs.SIMPLE:
+            if report is not None and (recorder := self._worker.recorder) is not None:
+                pickled, buffers = self._pickled_value(value, called, False)
+                value = blobs.VALUE, pickled + recorder.trailer(report), buffers
+            elif type(value) not in blobs.SIMPLE:
                 value = blobs.VALUE, *self._pickled_value(value, called, False)
             else:
                 value = self._as_in_script(value)

@@ -7,7 +7,7 @@ import sys
 import traceback
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -39,11 +39,13 @@ if TYPE_CHECKING:
     from tasksprint.legacy.worker.files_0_6.call_files import CallFiles as StoredCallFiles
     from tasksprint.legacy.worker.files_0_6.working_directory import JobDirectory
     from tasksprint.sdk.task_context import TaskContext
+    from tasksprint.worker.uses.recorder import Recorder
 
     CallFiles = ScriptDirectory | StoredCallFiles
 
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
 # Programs that a call starts must not inherit these variables.
+_UNOBSERVED = nullcontext()
 _NOT_INHERITED = (
     inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED, inheritance.OPTIONS, inheritance.PRINTED,
 )  # fmt: skip
@@ -87,6 +89,7 @@ class Worker:
         self.directory: ScriptDirectory | None = None
         self.request: Request | None = None  # The running task's version of the directory.
         self.is_named = False
+        self.recorder: Recorder | None = None  # With `resume=`.
         # Legacy: a call of release 0.6 or earlier has one of these instead of `directory`.
         self._job_directory: JobDirectory | None = None
         self.outputs: StoredCallFiles | None = None
@@ -276,7 +279,8 @@ class Worker:
         if self._filters_warnings:
             warnings.filters = [_IGNORE_ALL]
         try:
-            yield
+            with self._observed():
+                yield
         except ModuleNotFoundError as error:
             # A library may raise this with its own text, as `importlib.metadata` does for a missing distribution.
             is_plain = type(error) is ModuleNotFoundError and error.name
@@ -301,6 +305,10 @@ class Worker:
         finally:
             warnings.filters = filters
 
+    def _observed(self) -> AbstractContextManager[None]:
+        """Return the context in which the user's code prepares calls."""
+        return _UNOBSERVED if self.recorder is None else self.recorder.running()
+
     # --- Applying a new context ---
 
     def _apply(self, new: Context, outputs: Any, table: Blob) -> None:
@@ -324,6 +332,8 @@ class Worker:
             setup = self._enter_directory(new, setup)
         elif self.directory is not None and self._may_restart:
             self._show_files(self.directory)
+        if is_first and setup.watch:
+            self._begin_recording(setup)
         with self._work.using_disk("unpack the script's modules"):
             tree, folders = self._code.unpack(new.archives, _archive_part)
             self._unshared.update(self.directory.scope.roots if self.directory else ())
@@ -343,11 +353,12 @@ class Worker:
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in dict.fromkeys(folders) if folder not in rest)]
         if self.directory is not None:
             self.directory.guard()
-        self._state.apply(new.imports, _archive_part)
+        with self._observed():
+            self._state.apply(new.imports, _archive_part)
         if is_first and self._failure is None:
             self._start_script()
         if is_first and setup.initializer is not None and self._failure is None:
-            with self._state.initializing():
+            with self._state.initializing(), self._observed():
                 self.initialize(partial(self._call_initializer, *setup.initializer, table))
 
     def _enter_directory(self, new: Context, setup: Setup) -> Setup:
@@ -361,6 +372,21 @@ class Worker:
             return setup
         argv = [directory.local(each) if each == path else each for each in setup.argv]
         return setup._replace(main={**setup.main, "__file__": directory.local(path)}, argv=argv)
+
+    def _begin_recording(self, setup: Setup) -> None:
+        """Raises Unfit. The observer shares the process's mounts, so this comes after the copy has been entered."""
+        from tasksprint.basics.home import home
+        from tasksprint.worker.caller_code.requirements import user_folder
+        from tasksprint.worker.uses.recorder import Recorder
+        from tasksprint.worker.uses.watch import Watch
+
+        if self.recorder is None:
+            own = [os.path.dirname(os.path.dirname(self._work.job_folder)), str(home())]
+            own.append(str(user_folder(self._base_environment)))
+            copy = None if self.directory is None else self.directory.copy
+            prefix, locate = ("", None) if copy is None else (copy.prefix, copy.local)
+            self.recorder = current.recorder = Recorder(Watch(*setup.watch), own, prefix, locate)
+            self.recorder.add_source(setup.main.get("__file__") or "")
 
     def _enter_as_0_6(self, outputs: Any, tree: str) -> None:
         """Legacy: prepare the working directory for calls of release 0.6 or earlier."""
@@ -376,7 +402,8 @@ class Worker:
             self._job_directory = JobDirectory(folder)
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
-        if self.directory is not None and self.directory.is_mounted:  # A new program would inherit the mounts.
+        # A new program would inherit the mounts, and the observer without a way to ask it.
+        if self.recorder is not None or (self.directory is not None and self.directory.is_mounted):
             self._finish()
             self._work.retire()
         environment = _changed(self._base_environment, wanted)

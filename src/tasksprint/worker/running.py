@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from tasksprint.observer.muting import unobserved
 from tasksprint.pickling import blobs, by_value
 from tasksprint.sdk import machine_faults, seeding
 from tasksprint.sdk.files import File
@@ -103,6 +104,7 @@ class _Saved(NamedTuple):
     sites: Sequence[int] = ()
     generators: Mapping[str, Any] = {}  # The states of the global random generators that the call has drawn from.
     range_item: int = 0  # In a range, the seed of the item.
+    uses: bytes | None = None  # With `resume=`, what the call has used until then.
 
 
 class _Section:
@@ -192,11 +194,13 @@ class RunningCall:
         # The checkpoint of a later place stays, which this attempt has yet to reach.
         if not self._section.takes(frame) or (self._item, self._section.number) < self._restored_place:
             return
-        files = None if self.files is None else self.files.for_checkpoint()
+        with unobserved():
+            files = None if self.files is None else self.files.for_checkpoint()
+            uses = None if current.recorder is None else current.recorder.so_far()
         saved = (
             state, self._item, current.nested_count, self.report_count, list(self._last_reports),
             *((None, b"") if files is None else (pickle.PickleBuffer(files), blobs.checksum(files, []))),
-            self._section.number, self._section.sites, seeding.drawn_states(), self._range_item,
+            self._section.number, self._section.sites, seeding.drawn_states(), self._range_item, uses,
         )  # fmt: skip
         try:
             pickled, buffers = by_value.dumps(saved, ResultPickler)
@@ -236,10 +240,14 @@ class RunningCall:
             self._restored_place = saved.item, saved.section
             return default
         if not self._has_resumed:
-            if self.files is not None and saved.files is not None and not self.files.restore(saved.files):
+            with unobserved():
+                has_files = self.files is None or saved.files is None or self.files.restore(saved.files)
+            if not has_files:
                 self._work.log("the checkpoint has files of another machine, so the call starts from the beginning")
                 return default
             seeding.continue_from(saved.generators)
+        if current.recorder is not None:
+            current.recorder.continue_from(saved.uses)
         self._restored_place, self._has_resumed = place, True
         self._section.resume(saved.sites)
         current.nested_count = max(current.nested_count, saved.nested_calls)
@@ -270,12 +278,14 @@ def end() -> None:
         _call = None
 
 
+@unobserved()
 def changes(most_bytes: int = sys.maxsize) -> bytes | None:
     """Return the pack with what the running call has changed in a copy of the directory, or None if it is too large."""
     files = _call and _call.files
     return files.change_so_far(most_bytes) if isinstance(files, ScriptDirectory) else b""
 
 
+@unobserved()
 def add_changes(seen: bytes, packs: list[bytes]) -> None:
     """Make the changes of nested calls that have run in other tasks, and have seen the change `seen`."""
     if packs and isinstance(files := _call and _call.files, ScriptDirectory):

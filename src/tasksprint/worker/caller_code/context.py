@@ -39,6 +39,7 @@ class Setup(NamedTuple):
     reads_output: bool = False  # Whether the script reads `wire.call_output`. Legacy: false in calls before 0.7.
     resets_globals: bool = False  # Whether each call starts with the script's globals, as a batch of joblib does.
     time_zone: Zone | None = None  # None on a local cluster, whose workers inherit it.
+    watch: tuple[Any, ...] = ()  # With `resume=`, the fields of `uses.watch.Watch`.
 
 
 class Context(NamedTuple):

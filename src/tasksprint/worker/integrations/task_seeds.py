@@ -16,4 +16,6 @@ def derive(*parts: object) -> int:
 
 def reseed(seed: int) -> None:
     """Seed `random` and `numpy.random` in this node, as the start of a call does."""
+    if current.recorder is not None:
+        current.recorder.note_draws()
     current.task._seed(seed)

@@ -18,6 +18,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.observer.muting import unobserved
 from tasksprint.pickling.module_locations import is_library, is_user_spec
 from tasksprint.worker.packages import differences, distributions, provision
 from tasksprint.worker.packages.distributions import Distribution
@@ -94,6 +95,7 @@ class Finder:
             if distributions.normalized(context.name) == name if context.name else entry_points:
                 yield (StandIn if context.name else Listed)(name, plan.versions[name], entry_points, self.provide)
 
+    @unobserved(with_programs=True)
     def provide(self, name: str) -> Distribution:
         """Return one of the script's packages, after adding it to `sys.path` if necessary. Raises NotInstalled."""
         present = distributions.installed()

@@ -1,0 +1,165 @@
+"""Notices which modules and variables a process asks for. Python's own search for modules is no use of a file."""
+
+import linecache
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import wraps
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from types import FrameType
+from typing import Any
+
+from tasksprint.observer.muting import unobserved
+from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
+from tasksprint.sdk.import_hook import ImportHook
+from tasksprint.worker.uses import facts
+from tasksprint.worker.uses.facts import Fact
+from tasksprint.worker.variables import CALLERS, GO_BETWEENS
+
+
+class Lookups:
+    """`pending` is true if `take` may have something."""
+
+    def __init__(self) -> None:
+        self.pending = False
+        self._modules = set(sys.modules)
+        self._module_count = len(sys.modules)
+        self._missing: set[str] = set()
+        self._searched: set[str] = set()
+        self._sources: dict[str, bytes] = {}  # The digests of the files that were found for the user's modules.
+        self._variables: dict[bytes, bool] = {}  # Whether the user's own code has asked for each.
+        self._new_variables: list[bytes] = []
+        self._listed: set[Any] = set()  # The next request for each of these is taken for a part of a copy.
+        self._watch_imports()
+        self._watch_variables()
+
+    def has_news(self) -> bool:
+        return self.pending or len(sys.modules) != self._module_count
+
+    def take(self, sources: set[bytes], *, is_call: bool) -> Iterator[Fact]:
+        """Yield what has been asked for since the last call. Add the files of the user's new modules to `sources`."""
+        self.pending, self._module_count = False, len(sys.modules)
+        while self._new_variables:
+            yield facts.VARIABLE, (variable := self._new_variables.pop()), self._variables[variable]
+        names = sorted((sys.modules.copy().keys() | self._missing) - self._modules)
+        self._modules.update(names)
+        for name in (each for each in names if type(each) is str and each not in SCRIPT_NAMES):
+            package = name.partition(".")[0]
+            if package in sys.stdlib_module_names or package == "tasksprint" or name.startswith("_sysconfig"):
+                continue
+            # Compiled modules enter further names for themselves and for Cython's runtime, which no search would find.
+            if name in sys.modules and name not in self._searched and _is_alias(name):
+                continue
+            if name in sys.modules and may_be_user_module(name):
+                if isinstance(file := _attribute(name, "__file__"), str) and file.endswith(".py"):
+                    sources.add(os.fsencode(file))
+                    yield facts.MODULE, name.encode(), (is_call, self._sources.get(file))
+            else:
+                yield facts.PACKAGE, (name if may_be_user_module(package) else package).encode(), None
+
+    def on_program(self) -> None:
+        """Another program gets all variables."""
+        self._on_variable(facts.EVERY, is_users=False)
+
+    # --- Modules ---
+
+    def _watch_imports(self) -> None:
+        find, get_code = PathFinder.find_spec.__func__, SourceFileLoader.get_code  # type: ignore[attr-defined]
+
+        def find_spec(finder: type, name: str, *arguments: Any, **named: Any) -> ModuleSpec | None:
+            with unobserved():
+                self._on_search(name, spec := find(finder, name, *arguments, **named))
+            return spec  # type: ignore[no-any-return]
+
+        def code_of(loader: SourceFileLoader, name: str) -> Any:
+            if loader.path not in self._sources:  # It is installed, or is loaded by its path and so counts as a file.
+                return get_code(loader, name)
+            with unobserved():
+                return get_code(loader, name)
+
+        PathFinder.find_spec = classmethod(find_spec)  # type: ignore[assignment]
+        SourceFileLoader.get_code = code_of  # type: ignore[assignment]
+        for function in ("updatecache", "checkcache"):  # A warning or a traceback reads the script.
+            self._mute(linecache, function)
+        if "importlib.metadata" in sys.modules:
+            self._mute_metadata()
+        else:
+            ImportHook(self._importing_metadata, "importlib.metadata".__eq__).install()
+
+    @contextmanager
+    def _importing_metadata(self, _name: str) -> Iterator[None]:
+        yield
+        self._mute_metadata()
+
+    def _mute_metadata(self) -> None:
+        """It lists every directory of `sys.path`."""
+        self._mute(sys.modules["importlib.metadata"].FastPath, "search")
+
+    def _mute(self, owner: Any, name: str) -> None:
+        @wraps(original := getattr(owner, name))
+        def muted(*arguments: Any, **named: Any) -> Any:
+            with unobserved():
+                return original(*arguments, **named)
+
+        setattr(owner, name, muted)
+
+    def _on_search(self, name: str, spec: ModuleSpec | None) -> None:
+        self._searched.add(name)
+        if spec is None:
+            self._missing.add(name)
+            self.pending = True
+        elif spec.origin and spec.origin.endswith(".py") and is_user_spec(spec) and os.path.isfile(spec.origin):
+            path = os.fsencode(spec.origin)
+            self._sources[spec.origin] = facts.digest_of(path, 0, os.path.getsize(path))
+
+    # --- Variables ---
+
+    def _watch_variables(self) -> None:
+        """Patch the class of `os.environ`. All of its other methods that read use these two."""
+        kind: Any = type(os.environ)
+        get, iterate = kind.__getitem__, kind.__iter__
+
+        def noting_get(environment: Any, name: Any) -> Any:
+            key = environment.encodekey(name)
+            if not self._variables.get(key) and (asker := _asker(sys._getframe(1))) is not None:
+                is_users = asker in (*SCRIPT_NAMES, *CALLERS) or may_be_user_module(asker)
+                self._on_variable(key, is_users=is_users and name not in self._listed)
+            self._listed.discard(name)
+            return get(environment, name)
+
+        def noting_iterate(environment: Any) -> Any:
+            if facts.EVERY not in self._variables and _asker(sys._getframe(1)) is not None:
+                self._on_variable(facts.EVERY, is_users=False)
+            self._listed = set(names := list(iterate(environment)))
+            return iter(names)
+
+        kind.__getitem__, kind.__iter__ = noting_get, noting_iterate
+
+    def _on_variable(self, name: bytes, *, is_users: bool) -> None:
+        if name not in self._variables or is_users > self._variables[name]:
+            self._variables[name] = is_users
+            self._new_variables.append(name)
+            self.pending = True
+
+
+def _is_alias(module: str) -> bool:
+    return getattr(_attribute(module, "__spec__"), "name", None) != module
+
+
+def _attribute(module: str, name: str) -> object:
+    """Bypass the module's attribute hooks, which may import something."""
+    try:
+        return object.__getattribute__(sys.modules[module], "__dict__").get(name)
+    except AttributeError, KeyError:
+        return None
+
+
+def _asker(frame: FrameType | None) -> str | None:
+    """Return the module that asks for a variable, or None if TaskSprint does so for its own purposes."""
+    while frame is not None:
+        name = str(frame.f_globals.get("__name__"))
+        if name.partition(".")[0] not in GO_BETWEENS and name != "tasksprint.worker.variables":
+            return None if name.startswith("tasksprint.") and name not in CALLERS else name
+        frame = frame.f_back
+    return "os"

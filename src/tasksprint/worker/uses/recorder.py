@@ -1,0 +1,219 @@
+"""Makes the reports of one worker process."""
+
+import os
+import pickle
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from time import monotonic
+from typing import Any
+
+from tasksprint.basics.refusals import refusal
+from tasksprint.observer import events, muting
+from tasksprint.observer.attach import SWITCH, Unavailable, attach
+from tasksprint.observer.events import Event
+from tasksprint.observer.places import Places
+from tasksprint.sdk import seeding
+from tasksprint.sdk.machine_faults import Unfit
+from tasksprint.trees.paths_in_values import texts_in
+from tasksprint.trees.scope import Scope
+from tasksprint.trees.sharing import running_kernel
+from tasksprint.worker.uses import facts
+from tasksprint.worker.uses.facts import Fact, Report
+from tasksprint.worker.uses.files import FileFacts
+from tasksprint.worker.uses.listed import ListedFiles
+from tasksprint.worker.uses.lookups import Lookups
+from tasksprint.worker.uses.watch import Watch
+
+PATH_CHARS = 4_096
+ARGUMENT_OBJECTS = 1_000  # So many objects of a call's arguments are searched for the paths that they name.
+# A result may be lost or not be recorded, and a gap in a worker's memory makes its later calls run again. So the whole
+# memory is sent once more whenever that costs at most so many facts for each task and for each second of its calls.
+REPEATED_PER_TASK, REPEATED_PER_S, REPEATED_AT_FIRST = 4, 1_000, 1_000
+# Libraries start these programs only to look around, so they do not make all variables count.
+PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
+NO_OBSERVER = (
+    "resume= cannot see which files a call uses on {}, because {}: list the inputs with Executor(files=[...]), or "
+    "pass files=[] if there are none"
+)
+HINDERED = (
+    f"the call has started {{}}, which needs a privilege or traces other programs, but resume= observes the files that "
+    f"it uses: set {SWITCH}=off on {{}}, and list the inputs with Executor(files=[...])"
+)
+NO_EARLIER_USES = b"it has continued from a checkpoint of another Executor"
+_INPUTS = (facts.READ, facts.UNSEEN, facts.LISTED)
+
+
+class Recorder:
+    """The main thread is observed only between `resume` and `pause`, while it runs the user's code."""
+
+    def __init__(self, watch: Watch, own: Iterable[str], prefix: str, locate: Callable[[str], str] | None) -> None:
+        """`own` are directories of TaskSprint's files. With `locate`, the process has a copy. Raises Unfit."""
+        scope = Scope(*watch.scope)
+        places = Places([*scope.roots, *filter(None, [prefix])], [*own, *watch.own])
+        self._listed: ListedFiles | None = None
+        try:
+            attach(places)
+        except Unavailable as reason:
+            if scope.files is None:
+                raise Unfit(NO_OBSERVER.format(os.uname().nodename, reason)) from None
+            self._listed = ListedFiles(scope, places, locate or str)
+        self._thread, self.is_running = threading.get_native_id(), True
+        self.pause()
+        is_elsewhere = bool(watch.kernel) and (locate is not None or watch.kernel != running_kernel())
+        self._files = FileFacts(scope, prefix, is_copy=locate is not None, is_elsewhere=is_elsewhere)
+        self._lookups = Lookups()
+        self._worker = int.from_bytes(os.urandom(7))
+        self._memory: list[Fact] = []
+        self._latest: dict[tuple[int, bytes], int] = {}  # The last position of each kind and name in the memory.
+        self._used: list[int] = []
+        self._sent, self._repeatable = 0, float(REPEATED_AT_FIRST)
+        self._named: dict[bytes, list[Fact]] = {}  # By path, the inputs that arguments have named.
+        self._drawn: set[str] = set()
+        self._adopted: list[Fact] = []  # The facts of the call's earlier attempts, and of its nested calls elsewhere.
+        self._held: list[Event] = []  # The events that a checkpoint has taken from the observer.
+        self._so_far: bytes | None = None
+        self._began_s, self._folder, self._may_repeat = 0.0, os.getcwdb(), True
+
+    def add_source(self, file: str) -> None:
+        self._files.sources.add(os.fsencode(file))
+
+    def resume(self) -> None:
+        self.is_running = True
+        muting.mute(0)
+
+    def pause(self) -> None:
+        self.is_running = False
+        muting.mute(self._thread)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Observe the block, which prepares calls."""
+        was_running = self.is_running
+        self.resume()
+        try:
+            yield
+        finally:
+            if not was_running:
+                self.pause()
+
+    # --- A call ---
+
+    def begin_task(self) -> None:
+        self._repeatable += REPEATED_PER_TASK
+        self._may_repeat = True
+
+    def begin(self) -> None:
+        if (found := self._taken()) or self._lookups.has_news():
+            self._collect(found, (), is_call=False)
+        if self._listed is not None:
+            self._listed.begin()
+        self._began_s = monotonic()
+        self._drawn, self._adopted, self._used, self._so_far = set(), [], [], None
+        self.resume()
+
+    def note_draws(self) -> None:
+        """Call this before the generators are seeded again within a call."""
+        self._drawn.update(seeding.drawn_from())
+
+    def end(self, arguments: Any, *, has_nested: bool) -> Report:
+        """Return the report of a call that has returned. Raises RuntimeError."""
+        own = self._end(arguments)
+        self._drawn.update(seeding.SALTED if has_nested else seeding.drawn_from())
+        self._repeatable += (monotonic() - self._began_s) * REPEATED_PER_S
+        if self._may_repeat and self._repeatable >= self._sent:  # Only a task's first call has to.
+            self._sent, self._repeatable = 0, self._repeatable - self._sent
+        self._may_repeat = False
+        news, used, self._used = self._memory[self._sent :], self._used, []
+        return Report(own, self._worker, len(self._memory), news, used, sorted(self._drawn))
+
+    def on_raised(self, arguments: Any) -> None:
+        """Remember what a call that has raised has read. Raises RuntimeError if the observer may be the cause."""
+        self._end(arguments)
+
+    def trailer(self, report: Report) -> bytes:
+        """Return what follows the pickle of the call's result, and count the report as sent."""
+        self._sent = report.position
+        return facts.trailer(report)
+
+    def all_facts(self, report: Report) -> list[Fact]:
+        """Return what the call that has handed this one over depends on."""
+        return [*self._memory[: report.position], *report.own]
+
+    def adopt(self, found: Iterable[Fact]) -> None:
+        self._adopted += found
+
+    def so_far(self) -> bytes:
+        """Return what a checkpoint must have for `continue_from`. The call may yet write what it has only read."""
+        found = [] if muting.channel is None else muting.channel.take()
+        self._held += found
+        if found or self._so_far is None or self._files.has_open_files or self._lookups.has_news() or self._listed:
+            of_paths = self._without_others(self._held if self._listed is None else self._listed.take())
+            self._remember(self._lookups.take(self._files.sources, is_call=True))
+            own = self._files.of(self._files.uses_in(of_paths), 0.0, is_call=True, is_end=False)
+            self._so_far = pickle.dumps([*self._memory, *self._adopted, *(fact for _, fact in own)], 5)
+        return self._so_far
+
+    def continue_from(self, earlier: bytes | None) -> None:
+        """Take on the uses of an earlier attempt. A checkpoint of an Executor without `resume=` has none."""
+        self.adopt([(facts.UNKNOWN, NO_EARLIER_USES, None)] if earlier is None else pickle.loads(earlier))
+        self._drawn.update(seeding.SALTED)
+
+    def _end(self, arguments: Any) -> list[Fact]:
+        self.pause()
+        self._files.flush()
+        found = self._taken() if self._listed is None else self._listed.take()
+        is_idle = not (found or self._named or self._files.has_open_files or self._lookups.has_news())
+        own = [] if is_idle else self._collect(found, arguments, is_call=True)
+        if self._adopted:  # What the call has written for its nested calls is none of its inputs.
+            written = {self._files.name_of(each.path) for each in found if each.use & events.WRITING}
+            own += [each for each in self._adopted if each[1] not in written]
+        if found and (program := next((each.path for each in found if each.use == events.HINDERED), None)):
+            raise refusal(HINDERED.format(os.fsdecode(program), os.uname().nodename))
+        return own
+
+    def _taken(self) -> list[Event]:
+        held, self._held = self._held, []
+        return held if muting.channel is None else held + muting.channel.take()
+
+    def _collect(self, found: list[Event], arguments: Any, *, is_call: bool) -> list[Fact]:
+        """Add to the memory what has been used since the last time, and return the facts of this call alone."""
+        of_paths, own = self._without_others(found), list[Fact]()
+        if self._lookups.has_news():
+            self._remember(self._lookups.take(self._files.sources, is_call=is_call))
+        has_uses = bool(of_paths) or (is_call and self._files.has_open_files)
+        named = self._paths_in(arguments) if arguments and self._listed is None and (has_uses or self._named) else ()
+        uses = self._files.uses_in(of_paths) if has_uses else {}
+        for path in uses.keys() & self._named.keys() if uses else ():
+            del self._named[path]
+        for path, fact in self._files.of(uses, monotonic() - self._began_s, is_call=is_call) if uses else ():
+            if fact[0] in _INPUTS and path in named:
+                self._named.setdefault(path, []).append(fact)
+            elif fact[0] in facts.OUTPUTS:
+                own.append(fact)
+            else:
+                self._remember([fact])
+                self._used += [self._latest[fact[:2]]] if fact[0] in _INPUTS else []
+        if uses:
+            with suppress(OSError):
+                self._folder = os.getcwdb()
+        return own + [fact for path in named for fact in self._named.get(path, ())]
+
+    def _without_others(self, found: list[Event]) -> list[Event]:
+        """Remember the events that are not about a path, and return the rest."""
+        for use, name, *_ in found:
+            if use == events.STARTED and os.path.basename(name) not in PROBES:
+                self._lookups.on_program()
+            elif use in (events.PACKAGE, events.BLIND):
+                self._remember([(facts.PACKAGE if use == events.PACKAGE else facts.UNKNOWN, name, None)])
+        return [each for each in found if each.use < events.PACKAGE]
+
+    def _remember(self, found: Iterable[Fact]) -> None:
+        for fact in found:
+            if (at := self._latest.get(fact[:2])) is None or self._memory[at] != fact:
+                self._latest[fact[:2]] = len(self._memory)
+                self._memory.append(fact)
+
+    def _paths_in(self, arguments: Any) -> set[bytes]:
+        texts = (text for text, _ in texts_in([arguments], ARGUMENT_OBJECTS) if 0 < len(text) < PATH_CHARS)
+        return {os.path.normpath(os.path.join(self._folder, each.encode(errors="surrogatepass"))) for each in texts}
