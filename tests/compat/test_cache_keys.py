@@ -67,3 +67,25 @@ def test_no_call_with_files_is_computed_again(tmp_path):
             installation.start("client", "client", "--slots", 1)
             printed.append(installation.python("script.py").stdout)
     assert printed[0] == printed[1]
+
+
+WITH_HELPER = """
+import os
+from tasksprint import Executor
+
+def helper(): return {}
+def work(): return helper(), os.urandom(8)
+
+with Executor(1, folder="data") as ex:
+    print(*ex.options(cache="v1").submit(work).result())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.warns
+def test_an_entry_that_has_been_found_once_notices_an_edit_to_a_helper(tmp_path):
+    printed = []
+    for release, value in (checkout("0.7", tmp_path / "release"), 1), (None, 1), (None, 1), (None, 2):
+        (tmp_path / "script.py").write_text(WITH_HELPER.format(value))
+        printed.append(Installation(tmp_path, release).python("script.py").stdout)
+    assert printed[0] == printed[1] == printed[2] and printed[3].startswith("2 ")

@@ -13,7 +13,7 @@ SCRIPT = """
 import collections, contextlib, dataclasses, enum, functools, json, pathlib, typing
 from tasksprint import Executor
 from tasksprint.executor.caller_code import code_digest
-from tasksprint.executor.resume.sameness import Walk, describe
+from tasksprint.executor.caller_code.sameness import Walk, describe
 
 RATE = 2
 Pair = collections.namedtuple("Pair", "left right", defaults=[0])
@@ -65,11 +65,27 @@ def test_a_cache_key_stays_the_same(tmp_path):
     assert found == "a23c2f0ec7301f7cffc6109792b5f7a4e3b109c1433679b2d93fbf90e0b8f368\n"
 
 
+OF_REACHED = """
+def local():
+    @dataclasses.dataclass
+    class Local:
+        size: int = 1
+    return Local(), collections.namedtuple("Near", "a")(1)
+
+with Executor(1) as ex:
+    print(*(key.code for key in ex.options(cache="v1").submit(values[0], *values[1:], local()).cache_keys.values()))
+"""
+
+
+def test_the_digest_of_what_a_cached_call_reaches_stays_the_same(tmp_path):
+    assert script(tmp_path, SCRIPT + OF_REACHED).stdout == "2f052e960b0f3a9c6a0e8dc607ea71e7\n"
+
+
 MODELS = """
 import dataclasses, json, typing
 import attrs, msgspec, pydantic
 from tasksprint import Executor
-from tasksprint.executor.resume.sameness import Walk, describe
+from tasksprint.executor.caller_code.sameness import Walk, describe
 
 LIMIT, T = 1, typing.TypeVar("T")
 type Sizes = list[int]
@@ -121,7 +137,7 @@ def test_the_digests_of_models_change_only_with_their_fields(tmp_path):
 TODAYS = """
 lazy import statistics
 lazy from helpers import RATE
-from tasksprint.executor.resume.sameness import Walk, describe
+from tasksprint.executor.caller_code.sameness import Walk, describe
 MISSING, TABLE = sentinel("MISSING"), frozendict(a={"x", "y", "z"})
 
 def work(default=MISSING):

@@ -425,7 +425,8 @@ class Executor(ProcessPoolExecutor):
                 or beside the calls. With `"always"`, it does at any cost. With `"periodic"`, it never does, and
                 an actor that cannot be saved repeats its calls after a failure.
             cache: A version string that enables caching. A call with the same function name, code, arguments and
-                version reuses the stored result. Change the version when a function that it calls has changed.
+                version reuses the stored result. The code includes all functions, classes and globals of yours that
+                the call can reach. Change the version when anything else has changed, such as a package.
             side_effects: Whether the call must never run on two machines at the same time.
             replicas: How many machines run the call at the same time. Without a quorum, the first result counts.
             quorum: How many of the replicas must return the same result. The cluster needs that many clients.

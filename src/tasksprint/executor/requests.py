@@ -11,7 +11,8 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from tasksprint.executor.caching.cache_key import TODAY, Keyed
-from tasksprint.executor.caching.call_keys import CallKeys, Keys, with_inputs
+from tasksprint.executor.caching.call_keys import CallKeys, Keys, with_inputs, with_reached
+from tasksprint.executor.caching.reached_code import ReachedCode
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.sender import Checked, GlobalsTable
 from tasksprint.executor.files.task_files import TaskFiles
@@ -24,6 +25,7 @@ from tasksprint.executor.pickling.pickles import (
     Pickler,
     Shared,
     are_same,
+    listing_code,
     pickled,
     pickled_arguments,
     spooled,
@@ -90,6 +92,7 @@ class Requests:
         self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
         script = preparation.script and preparation.script.top_level
         self._keys = CallKeys(preparation.identity, script, has_former_entries)
+        self._reached, self._initializer_code = ReachedCode(), list[Any]()
         self.directory = directory if directory is not None and directory.is_relevant else None
         if self.directory is not None:
             self.contexts.directory = self.directory.for_context
@@ -99,7 +102,7 @@ class Requests:
         what = f"the initializer {name_of(initializer)}"
         which = partial(which_argument, arguments, {}, what, self._owner, LendingPickler)
         again = partial(pickled, (initializer, arguments), self._owner, lambda: which() or what, pickler=LendingPickler)
-        made = again()
+        made = again(pickler=listing_code(self._initializer_code, LendingPickler))
         table = self.state.for_initializer(initializer, made)
         if names := _private_globals_assigned(initializer):
             raise PicklingError(
@@ -112,14 +115,16 @@ class Requests:
     def put(self, data: Any, arrays: Arrays | None) -> Shared:
         """Upload data. Raise PicklingError if it cannot be pickled."""
         again = partial(pickled, data, self._owner, lambda: f"data of type {type(data).__name__}", arrays)
-        shared = self._owner.give(made := again())
+        code: list[Any] = []
+        shared = self._owner.give(made := again(listing_code(code)))
+        shared.code = code
         shared.digests |= self._keys.of_upload(Keyed(made, again, GlobalsTable()))  # The data may change later.
         return shared
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:
         """Pickle a function. Raise PicklingError if that fails, or ValueError if it cannot have a cache key."""
-        name = name_of(function)
-        made = self._pickled(function, name, is_cached=bool(options["cache"]))
+        name, code = name_of(function), list[Any]()
+        made = self._pickled(function, name, code, is_cached=bool(options["cache"]))
         checked: Checked = {}
         with self.contexts.lock:
             self.state.look_for_changes()
@@ -128,13 +133,16 @@ class Requests:
         if options["cache"]:
             again = partial(pickled, function, self._owner, lambda: f"the function {name}", Arrays(is_cached=True))
             keys = self._keys.of_function(function, Keyed(made, again, self.state.for_key(made, checked)))
+            keys = with_reached(keys, self._reached.digests(code + self._initializer_code, table, context))
         return Function(name, travelling(made, self._owner), table, checked, modules, keys, context, modules)
 
-    def _pickled(self, function: Callable[..., Any], name: str, *, is_cached: bool) -> Pickled:
+    def _pickled(self, function: Callable[..., Any], name: str, code: list[Any], *, is_cached: bool) -> Pickled:
+        """If the function `is_cached`, also add the functions, classes and modules in it to `code`."""
         main = sys.modules["__main__"]
         is_of_script = type(function) is FunctionType and function.__globals__ is vars(main)
         stamp = unchanging(function, shares_globals=is_of_script)
         if stamp is not None:
+            code.append(function)
             # After a module reload or a new `def`, the function's name refers to another function, so the old function
             # must be pickled again, by value. The two entries that are added to `stamp` here change in these cases,
             # which invalidates the cached pickle.
@@ -142,7 +150,8 @@ class Requests:
             stamp += (getattr(module, "__spec__", None), bool(name_in(main, function)))
             if (known := self._pickles.get(function)) is not None and are_same(known[0], stamp):
                 return known[1]
-        made = pickled(function, self._owner, lambda: f"the function {name}", Arrays(is_cached=is_cached))
+        pickler = listing_code(code) if is_cached and stamp is None else Pickler
+        made = pickled(function, self._owner, lambda: f"the function {name}", Arrays(is_cached=is_cached), pickler)
         if stamp is not None:
             self._pickles[function] = (stamp, made)
         return made
@@ -164,7 +173,9 @@ class Requests:
         elif arrays is not None:  # A cache key must not depend on where an array is stored.
             arrays.spool = self._spool
         values = args, kwargs, self._owner, function.name, arrays
-        arguments = pickled_arguments(*values, is_cached=is_cached, pickler=pickler)
+        code: list[Any] = []
+        listing = listing_code(code, pickler) if is_cached else pickler
+        arguments = pickled_arguments(*values, is_cached=is_cached, pickler=listing)
         table, modules, context = function.table, function.modules | arguments.modules, function.context
         if arguments.names or context is None or not modules <= function.context_modules:
             with self.contexts.lock:
@@ -179,6 +190,8 @@ class Requests:
             keyed = Keyed(arguments, again, self.state.for_key(arguments, function.checked))
             of_files = self.directory.identity() if self.directory is not None else []
             keys = self._keys.of_call(function.keys, (args, kwargs), arrays, keyed, options, of_files)
+            if code:
+                keys = with_reached(keys, self._reached.digests(code, table, context))
         request = CallRequest(function.pickled, self.sendable(arguments), table, context, modules, options)
         if keys:
             earlier = (each.cache_keys for each in request.inputs.values() if isinstance(each, Call))

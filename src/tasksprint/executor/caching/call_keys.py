@@ -21,7 +21,7 @@ class Key(NamedTuple):
     """What identifies a cached call, or its function."""
 
     key: str
-    code: str  # A digest of the function's code, and of that of the calls whose results it gets.
+    code: str  # A digest of the code that it can reach, and of that of the calls whose results it gets.
 
 
 type Keys = Mapping[KeyForm, Key]  # It is empty for a call that is not cached.
@@ -82,6 +82,13 @@ class CallKeys:
         first = [self._of_initializer[form]] if self._initializer else []
         script = "" if self._script is None else f"spawn={form.of_script(self._script)}"
         return " ".join([*first, *filter(None, [self._setup]), *of_files, *filter(None, [script])])
+
+
+def with_reached(keys: Keys, digests: list[str]) -> Keys:
+    """Add the digests from `reached_code`. Earlier releases had none."""
+    if not (keys and digests):
+        return keys
+    return {**keys, TODAY: keys[TODAY]._replace(code=code_digest.combined([keys[TODAY].code, *digests]))}
 
 
 def with_inputs(keys: Keys, inputs: Iterable[Keys]) -> Keys:

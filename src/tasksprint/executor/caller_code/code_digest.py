@@ -3,7 +3,8 @@
 It covers the syntax tree (`syntax_digest`) and the default arguments, and whatever the callable wraps: the function
 inside a decorator, a `partial` or a callable object, and the class of a method. A class counts with its members, and
 with those of its bases that belong to no library. Comments, docstrings, layout, line numbers and file names do not
-count. Neither do globals, and so the other functions that the code calls by name.
+count. Neither do globals, and so the other functions that the code calls by name. `caching.reached_code` adds those for
+a cached call.
 
 Digests are stored, so these rules must stay as they are.
 """

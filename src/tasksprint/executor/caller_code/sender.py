@@ -30,6 +30,7 @@ class GlobalsTable(Struct):
     blob: str | int = ""
     # For a cache key, it returns the digest of the globals in a form, and the futures and data that they refer to.
     for_key: Callable[[Form], tuple[str, list[Any]]] | None = None
+    versions: dict[str, bytes] = {}  # For each global that is sent whole, what changes whenever its pickle does.
 
 
 class ContextPart(NamedTuple):
@@ -64,6 +65,9 @@ class StateSender(Protocol):
         """Add the user modules that a call needs, and return whether the workers need a new context."""
 
     def for_context(self, store: archives.Store, *, has_loggers: bool) -> ContextPart: ...
+
+    def configured_libraries(self) -> dict[str, Sequence[str] | None]:
+        """Return the attributes that workers get of each library, or None if they import the script to set it up."""
 
     def for_job(self, value: object, what: str) -> tuple[str, Pickled]:
         """Pickle a value for a MapReduce job. Also return the Python source that must run before it is loaded."""

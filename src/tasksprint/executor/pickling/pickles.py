@@ -12,6 +12,7 @@ import pickle
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial, update_wrapper
 from operator import is_
 from pathlib import Path
@@ -122,6 +123,7 @@ class Shared:
         self.is_private = False  # Whether each call gets its own writable copy.
         self.is_secret = False  # Whether it has values of variables (`pickling.secret_variables`).
         self.digests: dict[Any, str] = {}  # For cache keys: that of the contents in each `Form` that has been needed.
+        self.code: list[Any] = []  # For cached calls: the functions, classes and modules in data from `put`.
         self.task = 0  # The task whose result holds the data.
 
     def __repr__(self) -> str:
@@ -194,6 +196,8 @@ class Pickler(by_value.Pickler):
     separately.
     """
 
+    code: list[Any] | None = None  # See `listing_code`.
+
     def __init__(self, stream: io.BytesIO, pickled: Pickled, owner: Owner | None, arrays: Arrays) -> None:
         gathering = blobs.BufferCollector()
         super().__init__(stream, gathering)
@@ -205,6 +209,8 @@ class Pickler(by_value.Pickler):
         # The cache needs a hash, and would keep a local class and its closures alive.
         if type(kind := type(value)) is type and "<" not in kind.__qualname__ and is_ordinary(kind):
             return NotImplemented
+        if self.code is not None:
+            self.code += _code_in(value)
         if kind is Shared:
             return self._shared(value)
         if kind is WithOwnGlobals:
@@ -390,6 +396,31 @@ class FunctionCopyingPickler(Pickler):
             finally:
                 self._main = main
         return super().reducer_override(value)
+
+
+def listing_code(code: list[Any], pickler: Callable[..., Pickler] = Pickler) -> Callable[..., Pickler]:
+    """Return a pickler that also adds the functions, classes and modules that it meets to a list."""
+
+    def create(*arguments: Any) -> Pickler:
+        created = pickler(*arguments)
+        created.code = code
+        return created
+
+    return create
+
+
+def _code_in(value: Any) -> list[Any]:
+    """A library's wrapper, such as a compiled function, may be pickled by name too."""
+    kind = type(value)
+    if issubclass(kind, (*by_value.NAMED, ModuleType)):
+        return [value]
+    if kind is Shared:
+        return list(value.code)
+    if callable(value):
+        with suppress(Exception):  # Reading the `__dict__` of a `partial` would create it, and so change the pickle.
+            wrapped = object.__getattribute__(value, "__wrapped__")
+            return [wrapped] if type(wrapped) is FunctionType else []
+    return []
 
 
 def _in_place(array: Any) -> Any:

@@ -120,6 +120,7 @@ class ScriptGlobals:
         digest = partial(self._digest, everything)
         blob = travelling(made, self._owner).blob
         table = GlobalsTable(made, digest(forms.SENT), classes, blob, lambda form: (digest(form), given))
+        table.versions = {name: found.digest for name, found in needed.items() if not found.is_partial}
         if is_current:
             if len(self._tables) >= TABLES_KEPT:
                 self._tables.clear()

@@ -1,12 +1,21 @@
 """Finds the globals that a function's code uses, each with the attributes that it reads of them directly."""
 
 import dis
+from collections.abc import Set
 from functools import lru_cache
 from types import CodeType
 
 from tasksprint.pickling import bytecode
 
 CODES_KEPT = 2_000
+OF_ARGV = frozenset(["argv", "orig_argv", "parse_args", "parse_known_args", "parse_intermixed_args"])
+_IMPORTING = frozenset(["import_module", "__import__", "modules", "resolve_name"])
+_UNPICKLERS = frozenset(["pickle", "cloudpickle", "dill", "joblib", "torch"])
+
+
+def reaches_any_module(names: Set[str]) -> bool:
+    """Return whether code with these names may use one of the user's modules without naming it."""
+    return not (_IMPORTING.isdisjoint(names) and (_UNPICKLERS.isdisjoint(names) or names.isdisjoint(["load", "loads"])))
 
 
 @lru_cache(CODES_KEPT)

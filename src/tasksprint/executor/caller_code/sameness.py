@@ -18,15 +18,14 @@ from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import PurePath
-from types import CodeType, FunctionType, MappingProxyType, MethodType, ModuleType
+from types import CodeType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, TypeVar
 
 from xxhash import xxh3_128
 
-from tasksprint.executor.caller_code import syntax_digest
+from tasksprint.executor.caller_code import reach, syntax_digest
 from tasksprint.executor.caller_code.imported_code import compiled, read_source
 from tasksprint.executor.pickling.pickles import Shared
-from tasksprint.executor.resume import reach
 from tasksprint.pickling import bytecode, generated, lazy_imports
 from tasksprint.pickling.builtin_sentinels import Sentinel
 from tasksprint.pickling.module_locations import is_library, is_user_module, location_of, may_be_user_module
@@ -46,13 +45,15 @@ class Undecidable(Exception):
 
 
 class Description:
-    """What is known of a value: its digest, its strings that may be paths, and the other calls that it needs."""
+    """What is known of a value: its digest, and the other calls that it needs. Legacy: `texts` may be paths."""
 
-    __slots__ = ("digest", "earlier", "former", "has_bytecode", "texts")
+    __slots__ = ("digest", "earlier", "former", "has_bytecode", "is_dynamic", "parts", "texts")
 
     def __init__(self, digest: bytes, texts: list[str], earlier: list[Any]) -> None:
         self.digest, self.texts, self.earlier = digest, texts, earlier
         self.has_bytecode = False  # Whether the digest holds only for this version of Python.
+        self.is_dynamic = False  # Whether the code may use modules that the digest does not cover.
+        self.parts: dict[str, object] = {}  # See `changes.Parts`.
         # Legacy: the digests of release 0.7 for each of its Pythons, or None if they all equal `digest`.
         self.former: Mapping[Any, bytes] | None = None
 
@@ -65,6 +66,8 @@ def describe(value: Any, walk: Walk) -> Description:
     found = walk.found
     try:
         found.digest = walk.digest(value, has_paths=True)
+        if unnamed := walk.unnamed():
+            found.digest = xxh3_128(found.digest + unnamed).digest()
     except Undecidable:
         raise
     except Exception as error:  # Pickling runs the user's code.
@@ -84,6 +87,7 @@ class Walk:
         self._known: dict[int, tuple[Any, Any]] = {}  # By `id`. The value is kept so that its `id` is not reused.
         self._of_globals: dict[int, tuple[bytes, Any]] = {}
         self._sources: set[str] = set()
+        self.names: set[str] = set()  # Those of the globals and attributes in all code so far.
 
     def digest(self, value: Any, *, has_paths: bool = False) -> bytes:
         pickler = _Hashing(self, has_paths=has_paths)
@@ -93,7 +97,32 @@ class Walk:
     def of_code(self, code: CodeType) -> str:
         digest = syntax_digest.of_code(code)
         self.found.has_bytecode |= digest.startswith(syntax_digest.OF_BYTECODE)
+        self.names |= bytecode.names_in(code)
+        self.found.parts.setdefault(
+            f"the code of {code.co_qualname.replace('<module>', code.co_filename)} has changed", digest
+        )
         return digest
+
+    def unnamed(self) -> bytes:
+        """Return a digest of what the code so far reaches other than through a global, or b"" if there is none."""
+        found, done = b"", set[type]()
+        while "__subclasses__" in self.names and (kinds := [it for it in self._classes() if it not in done]):
+            done.update(kinds)
+            found += self.digest([type.__subclasses__(each) for each in kinds])
+        if not reach.OF_ARGV.isdisjoint(self.names):
+            self.found.parts["sys.argv differs"] = of_argv = self.digest([os.path.basename(sys.argv[0]), *sys.argv[1:]])
+            found += of_argv
+        self.found.is_dynamic |= reach.reaches_any_module(self.names)
+        return found
+
+    def _classes(self) -> list[type]:
+        return [each for _, each in self._known.values() if isinstance(each, type)]
+
+    def is_namespace(self, value: Any) -> bool:
+        """Return whether reading an attribute of the value uses nothing else of it."""
+        if isinstance(value, ModuleType):
+            return not _is_foreign(value.__name__)
+        return type(value) in (SimpleNamespace, getattr(sys.modules.get("argparse"), "Namespace", None))
 
     def chains(self, code: CodeType) -> list[tuple[str, ...]]:
         return reach.chains(code)
@@ -134,10 +163,10 @@ class Walk:
         return [self._global(namespace, (name,)) for name in sorted(namespace) if not name.startswith("__")]
 
     def _global(self, namespace: Mapping[str, Any], chain: tuple[str, ...]) -> tuple[str, bytes]:
-        """Of one of the user's modules, only the attribute counts that the code reads."""
+        """Of one of the user's modules or of parsed options, only the attribute counts that the code reads."""
         name, value = chain[0], namespace[chain[0]]
         for attribute in chain[1:]:
-            if not isinstance(value, ModuleType) or _is_foreign(value.__name__) or attribute not in vars(value):
+            if not self.is_namespace(value) or attribute not in vars(value):
                 break
             name, value = f"{name}.{attribute}", vars(value)[attribute]
         try:
@@ -145,7 +174,9 @@ class Walk:
                 self._of_globals[id(value)] = self.digest(value), value
         except (TypeError, pickle.PicklingError, AttributeError, RuntimeError) as error:
             raise Undecidable(f"it uses the global {name}, which cannot be compared ({error})") from None
-        return name, self._of_globals[id(value)][0]
+        digest, is_defined = self._of_globals[id(value)][0], isinstance(value, FunctionType | type | ModuleType)
+        self.found.parts.setdefault(f"{name} has changed" if is_defined else f"the global {name} differs", digest)
+        return name, digest
 
     def _imported(self, code: CodeType, package: str) -> Iterator[Any]:
         """Yield the user's modules that the code imports, or the code of those that the script has not imported."""
@@ -206,6 +237,7 @@ class _Hashing(pickle.Pickler):
             walk.found.texts += known.texts
             walk.found.earlier += known.earlier
             walk.found.has_bytecode |= known.has_bytecode
+            walk.found.is_dynamic |= known.is_dynamic
             return (known.digest,)
         if kind is CodeType:
             return (walk.of_code(value),)
