@@ -26,6 +26,7 @@ Each name is imported when it is first used, so that importing any part of TaskS
 
 import sys
 
+from tasksprint.basics import seed_watch as _seed_watch
 from tasksprint.stored_names import install as _install_stored_names
 
 _install_stored_names()
@@ -34,6 +35,8 @@ _install_stored_names()
 if sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all":
     _is_lazy = sys.get_lazy_imports_filter() or (lambda *_: True)
     sys.set_lazy_imports_filter(lambda by, *more: str(by).partition(".")[0] != __name__ and _is_lazy(by, *more))
+
+_seed_watch.start()  # For `resume=`. A script may seed `random` long before it first uses the Executor.
 
 # This replaces `typing.TYPE_CHECKING`, because importing `typing` takes longer than importing this package.
 TYPE_CHECKING = False
@@ -49,6 +52,8 @@ if TYPE_CHECKING:
     from tasksprint.executor.mapreduce import MapReduceFailed
     from tasksprint.executor.outcomes import ActorFailed, CallFailed, CallKilled, CallTimeout, RecordFailed
     from tasksprint.executor.pool.pool import Pool
+    from tasksprint.executor.resume.report import ResumeReport
+    from tasksprint.executor.resume.runs import resume_report
     from tasksprint.native.pieces import count_words
     from tasksprint.sdk import File, Node, Scheduler, Task, TaskFailed, task
     from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
@@ -59,8 +64,8 @@ __all__ = [
     "Actor", "ActorFailed", "ActorPool", "Call", "CallFailed", "CallKilled", "CallTimeout", "ClientInfo", "Cluster",
     "ClusterError", "ClusterUnavailable", "Executor", "File", "InvalidJob", "Job", "JobCancelled", "JobFailed",
     "JobNotFound", "JobSummary", "LogOutput", "MapReduceFailed", "MemberInfo", "MirrorWarning", "Node", "Pool",
-    "RecordFailed", "Scheduler", "Stream", "Task", "TaskFailed", "checkpoint", "count_words", "read_only", "report",
-    "restored", "task",
+    "RecordFailed", "ResumeReport", "Scheduler", "Stream", "Task", "TaskFailed", "checkpoint", "count_words",
+    "read_only", "report", "restored", "resume_report", "task",
 ]  # fmt: skip
 __version__ = "0.8.0"
 
@@ -89,12 +94,14 @@ _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "MemberInfo": "api.records",
     "MirrorWarning": "basics.user_warnings",
     "Pool": "executor.pool.pool",
+    "ResumeReport": "executor.resume.report",
     "Stream": "executor.actors.handles",
     "checkpoint": "worker.running",
     "count_words": "native.pieces",
     "read_only": "worker.actors.actors",
     "report": "worker.running",
     "restored": "worker.running",
+    "resume_report": "executor.resume.runs",
 }
 
 

@@ -105,7 +105,7 @@ TABLE = [
     ("executor.nested", "tasksprint.executor.nested_future", "InnerCall=NestedFuture"),
     ("executor.outcomes", "tasksprint.executor.outcomes", "ActorFailed CallFailed CallKilled CallTimeout"),
     ("executor.outcomes", "tasksprint.executor.outcomes", "DiskFailed RecordFailed"),
-    ("executor.resume.sameness", "tasksprint.executor.resume.sameness", "Undecidable"),
+    ("executor.caller_code.sameness", "tasksprint.executor.resume.sameness", "Undecidable"),
     ("executor.pool.pool", "tasksprint.executor.pool.pool", "Pool"),
     ("native.pieces", "tasksprint.native.pieces", "count_words"),
     ("sdk.faults", "tasksprint.sdk.faults", "TaskFailed"),

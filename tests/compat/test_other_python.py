@@ -17,7 +17,7 @@ from tasksprint.legacy.bytecode_0_7 import interpreters
 
 TODAY = "today"
 # The modules are compiled for only one Python.
-VARIABLES = {"TASKSPRINT_NO_FALLBACK_WARNING": "1", "TASKSPRINT_PASS_ENV": "RUN"}
+VARIABLES = {"TASKSPRINT_NO_FALLBACK_WARNING": "1"}
 SLOW = pytest.mark.slow
 # The release and the Python that store the data, and the Python that opens it.
 FROM_TODAY, FROM_0_7, SAME_PYTHON = (TODAY, "3.14", "3.15"), ("0.7", "3.11", "3.14"), ("0.7", "3.14", "3.14")
@@ -38,7 +38,7 @@ class Upgrade:
         (folder / "today" / "src" / "tasksprint").symlink_to(package)
         earlier = folder / "today" if release == TODAY else checkout(release, folder / "release")
         self.old, self.new = (
-            Installation(self.folder, source, python=pythons.with_libraries(version), RUN=run, **VARIABLES)
+            Installation(self.folder, source, python=pythons.with_libraries(version), TASKSPRINT_RUN=run, **VARIABLES)
             for source, version, run in [(earlier, first, "store"), (folder / "today", second, "open")]
         )
         for name in ("upgraded.py", "prices.py"):
@@ -190,11 +190,11 @@ SMALL = """
 import os, sqlite3, sys, time
 import tasksprint
 
-exec("def generated(): return os.environ['RUN']")
+exec("def generated(): return os.environ['TASKSPRINT_RUN']")
 DATABASE = sqlite3.connect(":memory:")  # A worker that needs it imports the script.
 
 def waiting(use):
-    while os.environ["RUN"] == "store":
+    while os.environ["TASKSPRINT_RUN"] == "store":
         open(os.environ["HOME"] + "/waiting", "w").close()
         time.sleep(3600)
     try:
@@ -207,7 +207,7 @@ def importing():
     return installed_later.NAME
 
 def written():
-    return os.environ["RUN"]
+    return os.environ["TASKSPRINT_RUN"]
 
 def queried():
     return DATABASE.execute("SELECT ?", [written()]).fetchone()[0]
@@ -246,7 +246,7 @@ def test_a_call_without_source_waits_for_its_own_python(upgrade):
     write(upgrade, *one_call("generated"))
     upgrade.old.python("small.py")
     waits(upgrade.new, "the function generated of <string> cannot run on Python 3.15")
-    upgrade.old.environment["RUN"] = "back"
+    upgrade.old.environment["TASKSPRINT_RUN"] = "back"
     assert upgrade.old.python("small.py").stdout == "back\n"
 
 
@@ -314,7 +314,7 @@ def test_recorded_calls_without_source_are_counted_once(upgrade):
     upgrade.old.python("small.py")
     first, second = upgrade.new.python("small.py"), upgrade.new.python("small.py")
     assert first.stdout == second.stdout == "['store', 'open', 'open']\n"
-    assert first.stderr.count("cannot match 2 calls in record") == 1 and not second.stderr
+    assert first.stderr.count("cannot match 2 calls in record") == 1 and "cannot match" not in second.stderr
 
 
 @upgrades(slow=[FROM_0_7])

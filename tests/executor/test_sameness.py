@@ -18,7 +18,7 @@ SCRIPT = """
 import dataclasses, enum, functools, logging, random, re, threading
 import numpy
 import helpers
-from tasksprint.executor.resume.sameness import Walk, describe
+from tasksprint.executor.caller_code.sameness import Walk, describe
 
 WORDS, UNUSED, TABLE = {"a", "b", "c", "d"}, 1, numpy.arange(100_000)
 log, lock, PATTERN = logging.getLogger("scan"), threading.Lock(), re.compile("a+")

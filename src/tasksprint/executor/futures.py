@@ -44,21 +44,20 @@ class CallOwner(Protocol):
 
 
 class Ticket(Protocol):
-    """Enters a call's result in the record of `resume=`. `parts` are those of its file. Each raises RecordFailed."""
+    """Enters a call's result in the record of `resume=`. Each method raises RecordFailed."""
 
-    @property
-    def seed_number(self) -> int:
-        """What the call's seed is derived from, in place of its position among the calls."""
+    number: int  # The call's number, which was reserved when it was looked up.
+    seed_number: int  # The same, without the calls of a named Executor's earlier scripts.
 
     def on_sent(self, job: str, task: int) -> None:
         """Note the task of a named Executor's call, so that a later script can take it over."""
 
-    def add(self, parts: Sequence[bytes | memoryview]) -> None: ...
+    def add(self, pickled: bytes | memoryview, buffers: Sequence[Any]) -> None: ...
 
     def commit(self) -> None:
         """Make all results count that have been added, with any ticket."""
 
-    def begin_change(self, parts: Sequence[bytes | memoryview], pack: Any, scope: Any, offsets: Any) -> None:
+    def begin_change(self, value: tuple[Any, Sequence[Any]], pack: Any, scope: Any, offsets: Any) -> None:
         """Commit the result of a call whose change is about to be applied, and all that is needed to finish that."""
 
     def end_change(self, *, is_applied: bool) -> None: ...

@@ -65,9 +65,7 @@ def open_executor(
         seed = secrets.randbits(63)
     check_name(name, address, folder)
     paths: dict[str, Any] = {"lists": Lists.checked(files, outputs), "is_on_this_machine": address is None}
-    variables = ascii(sorted(preparation.environment.items())).encode()
-    setup = initializer, initargs, variables, chosen_seed
-    resumer = None if resume is None else Resumer(resume, setup, follows_seeds=preparation.seeds is not None)
+    resumer = None if resume is None else Resumer(resume, preparation, (initializer, initargs), chosen_seed)
     if address is None:
         workers = max_workers or available_cores()
         settings = ExecutorSettings(name, seed, workers=workers, grace_s=math.inf, **paths)
@@ -101,6 +99,8 @@ def open_executor(
         sends_ranges = not name and max_tasks_per_child is None
         submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
         submission.resumer = resumer
+        if resumer is not None:
+            resumer.watch(requests.contexts)
         actors = Actors(session.residents, requests)
         if initializer is not None:
             requests.initialize_with(initializer, initargs)

@@ -25,13 +25,13 @@ class ScriptSeeds:
     """The salts of one Executor. Its position among the script's Executors keeps theirs apart."""
 
     def __init__(self) -> None:
-        self._position, self._entropy = next(_positions), os.urandom(16)
+        self.position, self._entropy = next(_positions), os.urandom(16)
 
     def setting(self) -> ProcessSetting:
         """Read the generators without advancing them, and return the setting that gives workers the salts."""
         salts = {}
         for name in seeding.SALTED:
             state = seeding.pickled_state(name) if name in sys.modules and is_complete(name) else b""
-            text = f"{name} {self._position} ".encode() + (state or self._entropy)
+            text = f"{name} {self.position} ".encode() + (state or self._entropy)
             salts[name] = int.from_bytes(hashlib.sha256(text).digest()[:8])
         return seeding.__name__, seeding.follow_script.__name__, (salts,), {}

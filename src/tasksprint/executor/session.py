@@ -102,7 +102,8 @@ class Session:
     def submit(self, name: str, request: CallRequest, number: int = 0, ticket: Ticket | None = None) -> Call[Any]:
         with self.thread.lock:
             self.open_calls.check_open()
-            call: Call[Any] = Call(self, number or next(self.open_calls.numbers), name, request)
+            number = number or (next(self.open_calls.numbers) if ticket is None else ticket.number)
+            call: Call[Any] = Call(self, number, name, request)
             call.weight, call.ticket = request.weight, ticket
             self.named.add(call)
             self.thread.post(self.ranges.start_in_order, call)
@@ -309,6 +310,7 @@ class Session:
         `_clean_up` removes the files.
         """
         await self._closing.wait()
+        self.named.release()
         wait = self._handover.stranded.unless_stranded
         await wait(self._calls_ended())
         self.kept.fetch_wanted()

@@ -73,7 +73,7 @@ class Submission:
             return self.session.open_calls.failed(name_of(function), error)
         if self.resumer is None:
             return self._submit(once, args, kwargs, None)
-        ticket = self.resumer.tickets_for(function, once.name)(with_keywords(args, kwargs))
+        ticket = self.resumer.tickets_for(function, once.name, self.options)(with_keywords(args, kwargs))
         return self._submit(once, args, kwargs, ticket)
 
     def start_workers(self) -> None:
@@ -94,7 +94,10 @@ class Submission:
                     session.ranges, session.submit, self.requests, once, self.options, arrays, on_done, self,
                     _weigh_for(function),
                 )  # fmt: skip
-                return ResumingSubmitter(self.resumer, function, once.name, items, on_done) if self.resumer else items
+                if self.resumer is None:
+                    return items
+                ticket_for = self.resumer.tickets_for(function, once.name, self.options)
+                return ResumingSubmitter(self.resumer, ticket_for, items, on_done)
         return CallSubmitter(self.mapped(function, arrays), self.cancel_soon, on_done)
 
     def mapped(
@@ -119,12 +122,13 @@ class Submission:
             reason = error
             return lambda _: self.session.open_calls.failed(name_of(function), reason)
         weigh, once.is_mapped = _weigh_for(function, takes_chunks=takes_chunks), True
-        identify = ticket_for or (self.resumer.tickets_for(function, once.name) if self.resumer else lambda _: None)
+        if ticket_for is None and self.resumer is not None:
+            ticket_for = self.resumer.tickets_for(function, once.name, self.options)
 
         def submit(each: tuple[Any, ...]) -> Call[Any]:
             if name_for is not None:
                 once.name = name_for(each)
-            return self._submit(once, each, {}, identify(each), arrays, weigh(each), True)
+            return self._submit(once, each, {}, ticket_for and ticket_for(each), arrays, weigh(each), True)
 
         return submit
 
@@ -148,7 +152,7 @@ class Submission:
     ) -> Call[Any]:
         if ticket is not None and self.resumer is not None:
             needs = function.modules, function.table.classes
-            if (found := self.resumer.future_for(ticket, function.name, weight, needs)) is not None:
+            if (found := self.resumer.future_for(ticket, weight, needs)) is not None:
                 return found
         try:
             request = self.requests.request(function, args, kwargs, self.options, arrays)

@@ -1,7 +1,7 @@
 """The entry point in the script: the mirror's implementation of `executor.caller_code.sender.StateSender`."""
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from tasksprint.executor.caller_code.archives import Store
 from tasksprint.executor.caller_code.sender import Checked, ContextPart, GlobalsTable, StateSender
@@ -35,6 +35,9 @@ class MirrorSender:
     @sends_settings.setter
     def sends_settings(self, value: bool) -> None:
         self._imports.sends_settings = value
+
+    def configured_libraries(self) -> dict[str, Sequence[str] | None]:
+        return self._imports.configured_libraries()
 
     def look_for_changes(self) -> None:
         self._imports.snapshots.look_for_changes()

@@ -2,11 +2,13 @@
 
 import os
 import random
+import shutil
 import signal
 import sqlite3
 import stat
 import subprocess
 import sys
+import textwrap
 import time
 from collections import Counter
 from contextlib import closing
@@ -15,39 +17,35 @@ from pathlib import Path
 import joblib
 import numpy
 import pytest
-from tests.cluster.isolated import isolated_cluster
+from tests.cluster.executor.resumed import remote  # noqa: F401
 from tests.cluster.running import script
 from tests.waiting import wait_until
 
 import tasksprint.joblib
 from tasksprint import Executor, Pool, RecordFailed
-from tasksprint.executor.resume import runs
+from tasksprint.executor.resume import lock, runs
+
+# ruff: noqa: F811
 
 
 @pytest.fixture(autouse=True)
-def in_new_directory(tmp_path, monkeypatch):
+def in_new_directory(tmp_path, monkeypatch, capfd):
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
-
-
-@pytest.fixture(scope="module")
-def remote(tmp_path_factory):
-    with isolated_cluster(tmp_path_factory.mktemp("cluster"), hidden=[tmp_path_factory.getbasetemp()]) as started:
-        if not started.isolation.hides_files:
-            pytest.skip("this machine allows no mount namespaces, so the clients share the test's files")
-        yield started.options
+    yield
+    runs.runs.clear()
 
 
 def note(text):
-    with open("made", "a") as file:
-        file.write(f"{text}\n")
+    """Print a note, because a file would be one of the call's outputs."""
+    os.write(1, f"{text}\n".encode())
 
 
 def made():
     """Return the notes since the last call of this function."""
-    lines = Path("made").read_text().split() if os.path.exists("made") else []
-    Path("made").unlink(missing_ok=True)
-    return sorted(lines)
+    printed = os.pread(1, 1 << 20, 0)  # With `capfd`, the output is a file.
+    os.ftruncate(1, os.lseek(1, 0, os.SEEK_SET))
+    return sorted(printed.decode().split())
 
 
 def draw(name="draw", *_, **__):
@@ -109,48 +107,6 @@ def test_the_setup_and_the_arguments_count_but_not_the_order_of_keywords():
     assert [calls({}, **each) for each in [{}, *setups, *setups]] == [1] * 5 + [0] * 4
 
 
-@pytest.mark.parametrize("module", ["random", "numpy.random"])
-@pytest.mark.slow
-def test_a_seeded_script_gets_the_numbers_of_an_uninterrupted_run(module):
-    text = f"""
-        import sys, {module}, tasksprint
-        def draw(_):
-            print("made")
-            return {module}.random()
-        {module}.seed(int(sys.argv[1]))
-        with tasksprint.Executor(1, resume=sys.argv[3]) as ex:
-            print(*ex.map(draw, range(int(sys.argv[2]))), file=sys.stderr)
-    """
-    uses = ["1 20 a", "1 40 a", "1 40 b", "2 40 a"]
-    _, resumed, whole, other = [script(Path.cwd(), text, *each.split()) for each in uses]
-    assert [each.stdout.count("made") for each in (resumed, whole, other)] == [20, 40, 40]
-    assert resumed.stderr == whole.stderr != other.stderr
-
-
-@pytest.mark.parametrize(
-    "calls",
-    [
-        "ex.map(draw, cases)",
-        "[ex.submit(draw, each).result() for each in cases]",
-        "joblib.Parallel(2)(map(joblib.delayed(draw), cases))",
-    ],
-)
-@pytest.mark.slow
-def test_cases_that_are_added_to_a_seeded_scan_get_numbers_of_their_own(calls):
-    text = f"""
-        import random, sys, joblib, tasksprint.joblib
-        def draw(_):
-            return random.random()
-        random.seed(1)
-        tasksprint.joblib.register()
-        cases, folder = range(int(sys.argv[1]), 60), sys.argv[2]
-        with tasksprint.Executor(2, resume=folder) as ex, joblib.parallel_config("tasksprint", resume=folder):
-            print(*{calls})
-    """
-    _, extended, whole = [script(Path.cwd(), text, *each.split()).stdout.split() for each in ["30 a", "0 a", "0 b"]]
-    assert (len(set(extended)), extended) == (60, whole)
-
-
 @pytest.mark.slow
 def test_a_search_of_scikit_learn_is_found_again():
     pytest.importorskip("sklearn")
@@ -204,16 +160,6 @@ def test_paths_count_in_arrays_of_numpy():
     assert found == [((1, 1), ["a", "a"]), ((1, 1), []), ((2, 2), ["a", "a"]), ((2, 2), [])]
 
 
-@pytest.mark.slow
-def test_a_call_runs_again_only_if_its_output_is_gone():
-    def use(ex):
-        return list(ex.map(lambda name: (note(name), Path(name).write_text("text")), ["a", "b"]))
-
-    run(use)
-    os.remove("b")
-    assert [run(use)[1], run(use)[1]] == [["b"], []]
-
-
 def ones(size):
     note("ones")
     return numpy.ones(size)
@@ -245,47 +191,6 @@ def test_actors_are_refused():
         ex.actor(Counter)
 
 
-@pytest.mark.slow
-def test_only_a_terminal_is_told_how_many_calls_were_found():
-    text = "import tasksprint\nwith tasksprint.Executor(1, resume='done') as ex: list(ex.map(abs, range(30)))"
-    assert [script(Path.cwd(), text).stderr for _ in range(2)] == ["", ""]
-    terminal, other_end = os.openpty()
-    subprocess.run([sys.executable, "script.py"], stderr=other_end, check=True)
-    assert b"found 30 calls of an earlier run in done" in os.read(terminal, 10_000)
-    Path("script.py").write_text(text.replace("abs", "str"))
-    subprocess.run([sys.executable, "script.py"], stderr=other_end, check=True)
-    os.write(other_end, b".")
-    assert os.read(terminal, 10_000).count(b"found 0 calls of an earlier run in done") == 1
-    os.close(terminal), os.close(other_end)
-
-
-NAMED = """
-import sys, time, tasksprint
-
-def slow(x):
-    time.sleep(3 * (x == 5) + 0.3 * (x > 0))
-    with open("appended", "a") as file:
-        file.write(f"{{x}} ")
-    return x * x
-
-ex = tasksprint.Executor(name="scan", resume="done", **{options})
-futures = [ex.submit(slow, x) for x in range(int(sys.argv[1]))]
-if len(futures) == 6:
-    futures[0].result()
-    ex.shutdown(wait=False)
-else:
-    print(*(each.result() for each in futures), "in", len(ex.futures()), "tasks")
-    ex.end()
-"""
-
-
-@pytest.mark.slow
-def test_a_named_script_takes_over_the_calls_that_have_continued(remote):
-    outputs = [script(Path.cwd(), NAMED.format(options=remote), count).stdout for count in "688"]
-    assert outputs == ["", "0 1 4 9 16 25 36 49 in 8 tasks\n", "0 1 4 9 16 25 36 49 in 0 tasks\n"]
-    assert sorted(Path("appended").read_text().split()) == list("01234567")
-
-
 # --- The record ---
 
 
@@ -307,8 +212,8 @@ def test_only_the_owner_can_read_the_record_and_a_damaged_result_is_computed_aga
 def test_a_damaged_or_later_record_and_a_directory_of_other_files_are_refused_and_kept():
     run(large)
     with closing(sqlite3.connect("done/calls.db")) as db:
-        db.execute("PRAGMA user_version = 2")
-    with pytest.raises(RecordFailed, match="format 2, which needs a later TaskSprint"):
+        db.execute("PRAGMA user_version = 3")
+    with pytest.raises(RecordFailed, match="format 3, which needs a later TaskSprint"):
         run(large)
     Path("done/calls.db").write_bytes(b"damage" * 1_000)
     with pytest.raises(RecordFailed, match=r"is damaged .* move the directory away"):
@@ -318,10 +223,49 @@ def test_a_damaged_or_later_record_and_a_directory_of_other_files_are_refused_an
         Executor(1, resume=".")
 
 
-def test_a_second_script_is_refused():
+@pytest.mark.parametrize("place", ["UPDATE results SET value", "UPDATE results SET uses", "UPDATE memories SET facts"])
+@pytest.mark.slow
+def test_a_flipped_bit_makes_its_call_run_again(place):
+    Path("a").write_text("text")
+    run(use := lambda ex: ex.submit(lambda: size_of("a")).result())
+    with closing(sqlite3.connect("done/calls.db")) as db, db:
+        db.create_function("flipped", 1, lambda data: data[:-2] + bytes([data[-2] ^ 1]) + data[-1:])
+        db.execute(f"{place} = flipped({place.split()[-1]})")
+    assert [run(use), run(use)] == [(4, ["a"]), (4, [])]
+
+
+def test_a_second_script_is_refused_even_after_the_first_has_read_the_record():
+    def use(ex):
+        shutil.make_archive("../backup", "tar")
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
     command = [sys.executable, "-c", "import tasksprint; tasksprint.Executor(1, resume='done')"]
-    other, _ = run(lambda ex: subprocess.run(command, capture_output=True, text=True, check=False))
-    assert "RecordFailed: another script is using the record in" in other.stderr
+    assert "RecordFailed: another script is using the record in" in run(use)[0].stderr
+
+
+@pytest.mark.slow
+def test_a_fork_does_not_keep_the_lock():
+    text = """
+        import os, sys, tasksprint
+        with tasksprint.Executor(1, resume="done"):
+            if not os.fork():
+                os.read(0, 1)
+            os._exit(0)
+    """
+    with subprocess.Popen([sys.executable, "-Wignore", "-c", textwrap.dedent(text)], stdin=subprocess.PIPE) as process:
+        process.wait()
+        assert run(lambda ex: ex.submit(abs, -1).result()) == (1, [])
+
+
+def test_a_file_system_with_local_locks_refuses_a_record_that_another_machine_has_open(monkeypatch):
+    monkeypatch.setattr(lock, "mount_of", lambda _: ("nfs", ["rw", "nolock"]))
+    held = lock.Lock(path := Path("lock"))
+    assert path.read_text() == os.uname().nodename
+    held.release()
+    assert path.read_text() == ""
+    path.write_text("login2")
+    with pytest.raises(RecordFailed, match=r"a script on login2 .* mounted with nolock: .* delete lock"):
+        lock.Lock(path)
 
 
 @pytest.mark.parametrize("size", [2_000, 100_000])

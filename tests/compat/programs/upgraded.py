@@ -47,7 +47,7 @@ class Point:
 
 
 def run():
-    return os.environ["RUN"]
+    return os.environ["TASKSPRINT_RUN"]
 
 
 @contextlib.contextmanager

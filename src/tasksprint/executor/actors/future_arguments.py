@@ -53,14 +53,16 @@ class FutureArguments:
     def holds_back(self, call: Call[Any], retry: Callable[[], None]) -> bool:
         """Return whether an ordinary call must wait for an actor's outcome. If so, call `retry` when that changes."""
         assert call.request is not None
-        is_awaiting = self.awaits(
-            call.request, partial(self._job.thread.post, self._unpark, call, retry), is_step=False
-        )
+        is_awaiting = self.awaits(call.request, partial(self._job.thread.post, self.unpark, call, retry), is_step=False)
         if is_awaiting:
             self._parked.add(call)
         return is_awaiting
 
-    def _unpark(self, call: Call[Any], retry: Callable[[], None]) -> None:
+    def park(self, call: Call[Any]) -> None:
+        """Make the calls that need this one wait, until it has ended or is sent after `unpark`."""
+        self._parked.add(call)
+
+    def unpark(self, call: Call[Any], retry: Callable[[], None]) -> None:
         self._parked.discard(call)
         retry()
 

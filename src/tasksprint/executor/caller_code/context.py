@@ -141,6 +141,7 @@ class Contexts:
         self._is_outdated = True
         self.resets_globals = False  # See `Setup`.
         self.directory: Callable[[], tuple[tuple[Any, ...], bool]] = lambda: ((), False)  # The fields of `Context`.
+        self.watch: Callable[[], tuple[Any, ...]] = tuple  # The field of `Setup`.
 
     def serve_library(self) -> None:
         """Prepare the workers for joblib or Dask, whose tasks inherit no process state."""
@@ -193,6 +194,7 @@ class Contexts:
             reads_output=True,
             time_zone=None if is_local else preparation.time_zone(),
             resets_globals=self.resets_globals,
+            watch=self.watch(),
             **(_loggers() if self.state.sends_loggers else {}),
         )
 

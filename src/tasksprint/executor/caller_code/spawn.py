@@ -3,7 +3,7 @@
 import io
 import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from types import CodeType
 from typing import NamedTuple
 
@@ -62,6 +62,9 @@ class SpawnSender:
 
     def look_for_changes(self) -> None:
         pass
+
+    def configured_libraries(self) -> dict[str, Sequence[str] | None]:
+        return {"": None}  # It stands for all.
 
     def for_initializer(self, initializer: object, made: Pickled) -> GlobalsTable:
         return _NO_GLOBALS

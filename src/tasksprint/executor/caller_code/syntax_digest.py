@@ -39,6 +39,32 @@ def of_code(code: CodeType) -> str:
     return OF_BYTECODE + _hashed([MAGIC_NUMBER.hex(), _text_of(code)])
 
 
+def of_effects(text: bytes) -> str:
+    """Return the digest of the statements by which importing a module may change other modules. Raises SyntaxError.
+
+    Those are its calls and its assignments to attributes or items, with the assignments of the names that they read.
+    """
+    statements = [each for each in ast.parse(text).body if not isinstance(each, _DOCUMENTED) and not _is_guard(each)]
+    effects = [each for each in statements if any(map(_is_effect, ast.walk(each)))]
+    read = {it for each in effects for it in _names(each, ast.Load)}
+    counted = (each for each in statements if each in effects or not read.isdisjoint(_names(each, ast.Store)))
+    return _hashed([word for each in counted for word in _words(each)])
+
+
+def _is_guard(statement: ast.stmt) -> bool:
+    return isinstance(statement, ast.If) and "__name__" in _names(statement.test, ast.Load)
+
+
+def _is_effect(node: ast.AST) -> bool:
+    if isinstance(node, ast.Attribute | ast.Subscript):
+        return not isinstance(node.ctx, ast.Load)
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Call)
+
+
+def _names(tree: ast.AST, use: type) -> set[str]:
+    return {each.id for each in ast.walk(tree) if isinstance(each, ast.Name) and isinstance(each.ctx, use)}
+
+
 def is_standard(code: CodeType) -> bool:
     """Return whether code belongs to Python itself. It changes with each version, and is taken to do the same."""
     return code.co_filename.startswith((_STANDARD, "<frozen ")) and "-packages/" not in code.co_filename

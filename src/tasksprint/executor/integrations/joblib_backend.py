@@ -22,7 +22,7 @@ from tasksprint.basics import process_role
 from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
-from tasksprint.executor.options import DEFAULTS
+from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays, Pickler, WithOwnGlobals
 from tasksprint.executor.pickling.writable_arrays import WritableArrays
@@ -189,7 +189,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         arrays = Arrays(None if limit is None else in_bytes(limit) + 1, are_mapped=mode not in (None, "c"))
         arrays.writable = WritableArrays() if mode in ("r+", "w+") else None
         submission = submission_of(loop.executor)
-        ticket_for = submission.resumer and partial(_ticket, submission.resumer)
+        ticket_for = submission.resumer and partial(_ticket, submission.resumer, submission.options)
         how: Any = {"takes_chunks": True, "ticket_for": ticket_for}
         loop.submit, loop.submitted = submission.mapped(joblib_batch.run, arrays, name_for=_name, **how), 0
         loop.expected = submission.expect(first)
@@ -199,8 +199,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         loop.copies_globals = not is_by_name and submission.requests.state.method_pickler is not Pickler
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])
-        # The seed of a cached or recorded call follows from its arguments, and not from its position in the loop.
-        loop.seed = None if keywords.get("cache") or ticket_for else derive(int(seed or 0), "joblib", number)
+        # The seed of a cached call follows from its arguments, and not from its position in the loop.
+        loop.seed = None if keywords.get("cache") else derive(int(seed or 0), "joblib", number)
         return loop.submit
 
     def stop_call(self) -> None:
@@ -230,11 +230,14 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         self.reset_batch_stats()
 
 
-def _ticket(resumer: Resumer, arguments: tuple[Any, ...]) -> Ticket | None:
+def _ticket(resumer: Resumer, options: Options, arguments: tuple[Any, ...]) -> Ticket | None:
     """Identify a batch by its tasks alone, and not by its position in the loop."""
     tasks = _tasks(arguments)
     functions = [joblib_batch.run, *(function for function, _, _ in tasks)]
-    return resumer.tickets_for(functions, _name(arguments))([with_keywords(*it[1:]) for it in tasks])
+    ticket = resumer.tickets_for(functions, _name(arguments), options)([with_keywords(*it[1:]) for it in tasks])
+    if ticket is not None and len(arguments) > 1:
+        ticket.loop = arguments[1], arguments[2]
+    return ticket
 
 
 def _name(arguments: tuple[Any, ...]) -> str:

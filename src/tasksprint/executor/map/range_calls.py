@@ -3,7 +3,6 @@
 A call runs either one item or a *range* of consecutive items.
 """
 
-import pickle
 from collections.abc import Sequence
 from typing import Any
 
@@ -74,15 +73,11 @@ def record(items: Sequence[Item], found: Sequence[Any]) -> None:
     """Enter the results of items without files in the record of `resume=`. Raises RecordFailed."""
     last = None
     for item, outcome in zip(items, found, strict=False):
-        if item.ticket is not None and (type(outcome) is not tuple or outcome[0] == blobs.VALUE):
+        if item.ticket is not None and type(outcome) is tuple and outcome[0] == blobs.VALUE:
             last = item.ticket
-            last.add(_parts(*outcome[1:]) if type(outcome) is tuple else _parts(pickle.dumps(outcome), []))
+            last.add(*outcome[1:])
     if last is not None:
         last.commit()
-
-
-def _parts(pickled: bytes, buffers: Sequence[Any]) -> list[bytes | memoryview]:
-    return blobs.file_parts(blobs.VALUE, pickled, [memoryview(each).cast("B") for each in buffers])
 
 
 def apply_outcome(
@@ -104,7 +99,7 @@ def apply_outcome(
         return False
     if where:
         arrival = call.arrival if where == ranges.IN_PIECE else files.stage(memoryview(buffers.pop()))
-        result = (item.ticket, _parts(pickled, buffers)) if item.ticket is not None and kind == blobs.VALUE else None
+        result = (item.ticket, pickled, buffers) if item.ticket is not None and kind == blobs.VALUE else None
         if (undelivered := files.commit(arrival, item, result)) is not None:
             item.end(None, undelivered, call.task)
             return True

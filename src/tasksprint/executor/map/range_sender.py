@@ -87,7 +87,7 @@ class RangeSender:
     def submit(self, item: Item) -> None:
         with self._thread.lock:
             self._open.check_open()
-            item.number = next(self._open.numbers)
+            item.number = next(self._open.numbers) if item.ticket is None else item.ticket.number
             self._submitted += 1
             item.group.tally.submitted += item.weight
             self._incoming.append(item)

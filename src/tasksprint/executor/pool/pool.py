@@ -299,8 +299,9 @@ class Pool(_StandardPool):
         if len(items) == 0:
             result.set_empty()
             return result
-        if chunksize is None and submission_of(self._dispatcher.executor).resumer is not None:
-            chunksize = 1  # The record must not depend on the number of workers.
+        resumer = submission_of(self._dispatcher.executor).resumer
+        if chunksize is None and resumer is not None and not resumer.follows_chunks:
+            chunksize = 1  # The record then does not depend on the number of workers.
         if chunksize is None:
             may_grow = submission_of(self._dispatcher.executor).session.job.may_grow
             slots = max(self._processes, GROWING_SLOTS if may_grow else 1)

@@ -1,25 +1,27 @@
 """The directory of `resume=`: a SQLite database, and a file for each large result.
 
 One process has it open at a time. Entries are committed without waiting for the disk, so a killed script loses none,
-and a power failure only the latest. A large result is verified by its checksum when it is read.
+and a power failure only the latest. All that a result depends on has a checksum, and counts as
+absent if that is wrong.
 
 Large means more than 64 KiB. Results always come to the script, whatever `fetch=` says. The directory is never sent to
 the cluster.
 """
 
-import fcntl
 import os
+import pickle
 import shutil
 import sqlite3
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from xxhash import xxh3_128
+from xxhash import xxh3_64_digest, xxh3_128
 
 from tasksprint.executor.outcomes import RecordFailed
+from tasksprint.executor.resume.lock import Lock
 
 VERSION = 2
 DATABASE, LOCK, LARGE, TAG = "calls.db", "lock", "large", "CACHEDIR.TAG"
@@ -36,23 +38,49 @@ COMMIT;
 """
 ANY_PYTHON, UNKNOWN_PYTHON = "", "?"  # Legacy: the second is in the entries of release 0.7.
 # `python` is the version for which a key holds. `is_told` is set once the user has heard that it was not matched.
+# `memories` has what each worker has read, `made` the latest call that has written each file, and `functions` what the
+# latest run knew of each function. `outputs` explains `members`.
 TO_VERSION_2 = f"""
 BEGIN;
 ALTER TABLE results ADD COLUMN python TEXT DEFAULT '{UNKNOWN_PYTHON}';
 ALTER TABLE results ADD COLUMN is_told INTEGER DEFAULT 0;
+ALTER TABLE results ADD COLUMN worker INTEGER;
+ALTER TABLE results ADD COLUMN uses BLOB;
+ALTER TABLE results ADD COLUMN checksum BLOB;
+CREATE TABLE memories (worker INTEGER, position INTEGER, facts BLOB, PRIMARY KEY (worker, position)) WITHOUT ROWID;
+CREATE TABLE made (name BLOB PRIMARY KEY, details BLOB) WITHOUT ROWID;
+CREATE TABLE members (name BLOB, id BLOB, PRIMARY KEY (name, id)) WITHOUT ROWID;
+CREATE TABLE functions (name BLOB PRIMARY KEY, parts BLOB);
 ALTER TABLE sent ADD COLUMN python TEXT DEFAULT '{UNKNOWN_PYTHON}';
 CREATE INDEX bound ON results (python, is_told) WHERE python != '';
 PRAGMA user_version = 2;
 COMMIT;
 """
 Parts = Sequence[bytes | memoryview]
+_ENTRY = "id, inputs, is_large, value, worker, uses"
+_INSERT = f"INSERT INTO results (key, {_ENTRY}, python, checksum) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
 
 
 class Entry(NamedTuple):
     id: bytes  # It is new each time that the call runs.
-    inputs: bytes  # A digest of the files and the entries that the call had among its arguments.
+    inputs: bytes  # It is empty unless the entry is pending. Legacy: see `record_inputs` for those of release 0.7.
     is_large: bool
     value: bytes  # The result as the contents of a blob's file, or the checksum of that file.
+    worker: int | None  # Legacy: None in an entry of release 0.7.
+    uses: bytes  # A pickle of `dependencies.Uses`. Legacy: in an entry of release 0.7, a digest of the script's seeds.
+
+
+class Made(NamedTuple):
+    """The latest call that has written a file, and its fact."""
+
+    function: str
+    run: int
+    kind: int
+    state: Any
+
+
+class Damaged(Exception):
+    """An entry has a wrong checksum."""
 
 
 class Record:
@@ -61,26 +89,33 @@ class Record:
     def __init__(self, folder: Path) -> None:
         self.folder, self._lock, self._replaced = folder, threading.RLock(), list[bytes]()
         with self._explaining():
-            self._descriptor = _locked(folder)
+            self._holder = _locked(folder)
             try:
                 self._db = _opened(folder)
             except BaseException:
-                os.close(self._descriptor)
+                self._holder.release()
                 raise
 
     def close(self) -> None:
         with self._lock, suppress(sqlite3.Error):
-            self._db.close()
-        os.close(self._descriptor)
+            try:
+                self._db.commit()
+            finally:
+                self._db.close()
+        self._holder.release()
 
     # --- Results ---
 
     def is_empty(self) -> bool:
-        return not self._run("SELECT 1 FROM results LIMIT 1")
+        return not any(self._run(f"SELECT 1 FROM {table} LIMIT 1") for table in ("results", "sent"))
 
     def find(self, key: bytes) -> Entry | None:
-        rows = self._run("SELECT id, inputs, is_large, value FROM results WHERE key = ?", key)
-        return Entry(*rows[0]) if rows else None
+        """Raises Damaged too."""
+        if not (rows := self._run(f"SELECT {_ENTRY}, checksum FROM results WHERE key = ?", key)):
+            return None
+        if _checksum(key, entry := Entry(*rows[0][:-1])) != rows[0][-1]:
+            raise Damaged
+        return entry
 
     def read(self, entry: Entry) -> bytearray | None:
         """Return the result, or None if its file is missing or damaged."""
@@ -92,23 +127,32 @@ class Record:
             return data if xxh3_128(data).digest() == entry.value else None
         return None
 
-    def add(self, key: bytes, python: str, entry_id: bytes, inputs: bytes, parts: Parts) -> None:
-        """Add a result. It counts after `commit`."""
+    def add(self, key: bytes, python: str, entry_id: bytes, inputs: bytes, parts: Parts, uses: Any) -> None:
+        """Add a result with its worker and uses. It counts after `commit`. Legacy: `uses` may be None."""
         if is_large := sum(map(len, parts)) > INLINE_BYTES:
             with self._explaining():
                 value = _write(self.path_of(entry_id), parts)
         else:
             value = b"".join(parts)
+        entry = Entry(entry_id, inputs, is_large, value, *uses or (None, b""))
+        row = key, *entry, python, _checksum(key, entry)
         with self._lock:
-            self._remove(key)
-            self._run(
-                "INSERT INTO results VALUES (?, ?, ?, ?, ?, ?, 0)", key, entry_id, inputs, is_large, value, python
-            )
+            try:
+                self._db.execute(_INSERT, row)
+            except sqlite3.IntegrityError:
+                self._remove(key)
+                self._run(_INSERT, *row)
+            except sqlite3.Error as error:
+                raise self._failure(error) from None
 
     def _remove(self, key: bytes) -> None:
-        if (old := self.find(key)) is not None:
-            self._run("DELETE FROM results WHERE key = ?", key)
-            self._replaced += [old.id] if old.is_large else []
+        removed = self._run("DELETE FROM results WHERE key = ? RETURNING id, is_large", key)
+        self._replaced += [name for name, is_large in removed if is_large and type(name) is bytes]
+
+    def _set_uses(self, key: bytes, uses: bytes) -> None:
+        for row in self._run(f"SELECT {_ENTRY} FROM results WHERE key = ?", key):
+            checksum = _checksum(key, Entry(*row)._replace(uses=uses))
+            self._run("UPDATE results SET uses = ?, checksum = ? WHERE key = ?", uses, checksum, key)
 
     def commit(self) -> None:
         with self._lock, self._explaining():
@@ -119,6 +163,40 @@ class Record:
     def path_of(self, name: bytes) -> Path:
         return self.folder / LARGE / name.hex()
 
+    # --- What several calls share. Changes count after `commit`. ---
+
+    def add_memory(self, worker: int, position: int, facts: list[Any]) -> None:
+        self._run("INSERT OR IGNORE INTO memories VALUES (?, ?, ?)", worker, position, _sealed(facts))
+
+    def memory(self, worker: int, start: int = 0) -> dict[int, list[Any]]:
+        rows = self._run("SELECT position, facts FROM memories WHERE worker = ? AND position >= ?", worker, start)
+        return {position: facts for position, data in rows if (facts := _unsealed(data)) is not None}
+
+    def add_made(self, name: bytes, made: Made) -> None:
+        self._run("INSERT OR REPLACE INTO made VALUES (?, ?)", name, _sealed(tuple(made)))
+
+    def made(self, name: bytes) -> Made | None:
+        rows = self._run("SELECT details FROM made WHERE name = ?", name)
+        return Made(*found) if rows and (found := _unsealed(rows[0][0])) else None
+
+    def add_members(self, name: bytes, entries: Iterable[bytes]) -> None:
+        for each in entries:
+            self._run("INSERT OR IGNORE INTO members VALUES (?, ?)", name, each)
+
+    def remove_members(self, name: bytes) -> None:
+        self._run("DELETE FROM members WHERE name = ?", name)
+
+    def members(self, name: bytes) -> set[bytes]:
+        return {each for (each,) in self._run("SELECT id FROM members WHERE name = ?", name)}
+
+    def exchange_parts(self, function: str, parts: Mapping[str, object]) -> dict[str, object]:
+        """Store the parts of a function, and return those that were stored."""
+        name, data = function.encode(errors="backslashreplace"), _sealed(dict(parts))
+        rows = self._run("SELECT parts FROM functions WHERE name = ?", name)
+        if rows != [(data,)]:
+            self._run("INSERT OR REPLACE INTO functions VALUES (?, ?)", name, data)
+        return (_unsealed(rows[0][0]) if rows else None) or {}
+
     # --- Keys that hold for one version of Python ---
 
     def has_former_keys(self) -> bool:
@@ -126,12 +204,18 @@ class Record:
         where = f"WHERE python != '' AND python = '{UNKNOWN_PYTHON}' LIMIT 1"
         return any(self._run(f"SELECT 1 FROM {table} {where}") for table in ("results", "sent"))
 
-    def rename(self, former: bytes, key: bytes, python: str) -> bool:
+    def has_former_results(self) -> bool:
+        """Legacy: return whether release 0.7 has recorded any of the results."""
+        return bool(self._run("SELECT 1 FROM results WHERE worker IS NULL LIMIT 1"))
+
+    def rename(self, former: bytes, key: bytes, python: str, seeds: bytes) -> bool:
         """Legacy: give an entry of release 0.7 today's key, and return whether there was one. This needs `commit`."""
         with self._lock:
             before, change = self._db.total_changes, "UPDATE OR IGNORE results SET key = ?, python = ?"
             self._run(f"{change} WHERE key = ? AND python = ?", key, python, former, UNKNOWN_PYTHON)
-            return self._db.total_changes > before
+            if is_renamed := self._db.total_changes > before:
+                self._set_uses(key, seeds)
+            return is_renamed
 
     def take_unmatched(self, python: str) -> dict[str, int]:
         """Return how many entries have keys for each other Python. An entry is counted only once."""
@@ -164,8 +248,8 @@ class Record:
         self._run("INSERT OR REPLACE INTO pending VALUES (?, ?, ?, ?)", key, details, is_large, value)
         self.commit()
 
-    def end_change(self, key: bytes, inputs: bytes | None) -> None:
-        """Give the result its inputs, or with None, remove it."""
+    def end_change(self, key: bytes, inputs: bytes | None, uses: bytes | None = None) -> None:
+        """Give the result its inputs and perhaps new uses. If the inputs are None, remove it."""
         with self._lock:
             rows = self._run("SELECT change FROM pending WHERE key = ? AND is_large", key)
             self._replaced += [name for (name,) in rows]
@@ -174,6 +258,8 @@ class Record:
                 self._remove(key)
             else:
                 self._run("UPDATE results SET inputs = ? WHERE key = ?", inputs, key)
+                if uses is not None:
+                    self._set_uses(key, uses)
             self.commit()
 
     def pending(self) -> list[tuple[bytes, bytes, bytes | str]]:
@@ -182,7 +268,8 @@ class Record:
         return [(key, details, str(self.path_of(it)) if is_large else it) for key, details, is_large, it in rows]
 
     def sweep(self) -> None:
-        """Remove the files that a killed script has left without an entry."""
+        """Remove the memories of replaced entries, and the files that a killed script has left without an entry."""
+        self._run("DELETE FROM memories WHERE worker NOT IN (SELECT worker FROM results WHERE worker NOT NULL)")
         with self._explaining():
             if names := set(os.listdir(self.folder / LARGE)):
                 for name in names - {row[0].hex() for row in self._run("SELECT id FROM results WHERE is_large")}:
@@ -190,21 +277,23 @@ class Record:
 
     # --- The calls of a named Executor, which continue without the script ---
 
-    def add_sent(self, key: bytes, python: str, job: str, task: int, details: bytes) -> None:
-        self._run("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?, ?)", key, job, task, details, python)
-        self.commit()
+    def add_sent(self, key: bytes, job: str, task: int, details: Any) -> None:
+        """Add one of the rows that `sent_calls` describes. It counts after `commit`."""
+        self._run("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?, ?)", key, job, task, _sealed(details), ANY_PYTHON)
 
     def remove_sent(self, key: bytes) -> None:
+        """Legacy: remove a row of release 0.7."""
         self._run("DELETE FROM sent WHERE key = ?", key)
 
-    def sent(self, job: str, first_task: int) -> list[tuple[bytes, str, int, bytes]]:
-        """Return the key, Python, task and details of the job's calls without a result.
+    def sent(self, job: str, first_task: int) -> list[tuple[bytes, str, int, Any]]:
+        """Return the key, Python, task and details of the job's rows, by task. Forget those that never reached it.
 
-        Forget those that never reached it.
+        Damaged details are None. Legacy: those of release 0.7 are a pickle.
         """
         self._run("DELETE FROM sent WHERE job = ? AND task >= ?", job, first_task)
         self.commit()
-        return self._run("SELECT key, python, task, details FROM sent WHERE job = ?", job)
+        rows = self._run("SELECT key, python, task, details FROM sent WHERE job = ? ORDER BY task", job)
+        return [(*row[:3], row[3] if row[1] == UNKNOWN_PYTHON else _unsealed(row[3])) for row in rows]
 
     # --- Errors ---
 
@@ -236,27 +325,37 @@ class Record:
         )
 
 
+def _checksum(key: bytes, entry: Entry) -> bytes:
+    try:
+        return xxh3_64_digest(
+            b"%b%b%d %d %b%b" % (key, entry.id, entry.is_large, entry.worker or 0, entry.uses, entry.value)
+        )
+    except TypeError:  # The damage has changed the type of a column.
+        return b""
+
+
+def _sealed(value: Any) -> bytes:
+    return xxh3_64_digest(data := pickle.dumps(value, 5)) + data
+
+
+def _unsealed(data: Any) -> Any:
+    """Return None if the data is damaged."""
+    return pickle.loads(data[8:]) if type(data) is bytes and xxh3_64_digest(data[8:]) == data[:8] else None
+
+
 def _private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
-def _locked(folder: Path) -> int:
-    """Create the directory if necessary, and return the descriptor that locks it."""
+def _locked(folder: Path) -> Lock:
+    """Create the directory if necessary, and lock it."""
     folder.mkdir(0o700, parents=True, exist_ok=True)
     if (names := os.listdir(folder)) and not {LOCK, DATABASE}.intersection(names):
         raise RecordFailed(f"resume= needs a directory of its own, but {folder} has other files, such as {min(names)}")
     if folder.stat().st_uid != os.getuid():  # Loading a result can run code.
         raise RecordFailed(f"the record in {folder} belongs to another user: give resume= a directory of your own")
     folder.chmod(0o700)
-    descriptor = _private(str(folder / LOCK), os.O_WRONLY | os.O_CREAT)
-    try:
-        fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)  # Unlike `flock`, it does not pass to a fork.
-    except BlockingIOError, PermissionError:
-        os.close(descriptor)
-        raise RecordFailed(
-            f"another script is using the record in {folder}: wait for it to end, or give resume= another directory"
-        ) from None
-    return descriptor
+    return Lock(folder / LOCK)
 
 
 def _opened(folder: Path) -> sqlite3.Connection:

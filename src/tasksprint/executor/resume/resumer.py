@@ -2,36 +2,45 @@
 
 import os
 import pickle
-import sys
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from xxhash import xxh3_128
+from xxhash import xxh3_128_digest
 
 from tasksprint.basics.units import counted
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.actors.held_outcome import HeldOutcome
+from tasksprint.executor.caller_code import sameness
+from tasksprint.executor.caller_code.context import Contexts, Preparation
+from tasksprint.executor.caller_code.sameness import Description, Undecidable
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map.items import ItemSubmitter, OnDone, Outcome
-from tasksprint.executor.map.progress import is_notebook
+from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import RecordFailed
 from tasksprint.executor.pickling.pickles import Shared
-from tasksprint.executor.resume import runs, sameness, seeded, tickets
-from tasksprint.executor.resume.record import UNKNOWN_PYTHON, Entry, Record
-from tasksprint.executor.resume.sameness import Description, Undecidable
-from tasksprint.executor.resume.tickets import Ticket
+from tasksprint.executor.resume import library_settings, runs, seeded, sender, tickets
+from tasksprint.executor.resume.dependencies import Dependencies
+from tasksprint.executor.resume.earlier_calls import EarlierCalls
+from tasksprint.executor.resume.found import Found, FoundCall
+from tasksprint.executor.resume.process_state import ProcessState
+from tasksprint.executor.resume.record import UNKNOWN_PYTHON, Damaged, Entry
+from tasksprint.executor.resume.sent_calls import SharedRows
+from tasksprint.executor.resume.tickets import Desk, Ticket
 from tasksprint.executor.session import Session
 from tasksprint.pickling import blobs
 from tasksprint.pickling.translation import PYTHON
+from tasksprint.trees.sharing import running_kernel
+from tasksprint.worker.uses.watch import Watch
 
 if TYPE_CHECKING:
     from tasksprint.legacy.digests_0_7.record_keys import FormerKeys
 
-QUIET_S = 0.5  # The number of found calls is shown once no further one has been found for this long.
+QUIET_S = 0.5  # An interactive session gets the report once no call has been looked up for this long.
+DAMAGED, UNLOADABLE = "the recorded result is damaged", "the recorded result cannot be loaded"
+HAS_QUORUM = "the machines of a quorum cannot vote on the files that each has used"
 NOT_RECORDED = "resume= cannot tell whether a later call of {} is the same, so each run repeats it: {}"
 
 UNMATCHED = (
@@ -45,49 +54,18 @@ UNMATCHED_FORMER = (
 NEEDS_PYTHON = ". Matching needs the Python of that time: put it on PATH for one run, as `uv python install 3.11` does"
 
 
-class Found:
-    """The outcome of an item of a `map` that is in the record."""
-
-    __slots__ = ("_value",)
-
-    def __init__(self, value: Any) -> None:
-        self._value = value
-
-    def result(self, timeout: float | None = None) -> Any:
-        return self._value
-
-    def exception(self, timeout: float | None = None) -> None:
-        return None
-
-    def cancelled(self) -> bool:
-        return False
-
-    def done(self) -> bool:
-        return True
-
-
-class FoundCall(HeldOutcome):
-    """The future of a call that is in the record. Another call that needs its result gets it from there."""
-
-    stored: tuple[Record, Entry]
-
-    def as_text(self) -> str:
-        if self.stored[1].is_large:
-            return ""
-        kind, pickled, buffers = blobs.split(memoryview(self.stored[1].value))
-        return blobs.text(kind, bytes(pickled)) if blobs.is_small(bytes(pickled), buffers) else ""
-
-    def as_file(self, path: Path) -> Path | bytes:
-        record, entry = self.stored
-        return record.path_of(entry.id) if entry.is_large else entry.value
+TicketFor = Callable[[Any], Ticket | None]  # It takes the arguments of a call.
 
 
 class Resumer:
-    """Any thread may use it. `setup` is what all calls of the Executor have in common."""
+    """Any thread may use it."""
 
-    def __init__(self, folder: str | os.PathLike[str], setup: Any, *, follows_seeds: bool) -> None:
+    def __init__(
+        self, folder: str | os.PathLike[str], preparation: Preparation, initializer: tuple[Any, Any], seed: int | None
+    ) -> None:
+        """`initializer` comes with its arguments. `seed` is None unless the script has chosen one."""
         self._run, self._shown = runs.run_on(folder), os.fspath(folder)
-        self._setup, self._follows_seeds = setup, follows_seeds
+        self._preparation, self._initializer, self._seed = preparation, initializer, seed
         is_first = self._run.enter()
         self.record, self._leave = self._run.record, weakref.finalize(self, self._run.leave)
         self._leave.atexit = False
@@ -95,160 +73,229 @@ class Resumer:
             tickets.finish_pending(self.record)
         self._of_data = weakref.WeakKeyDictionary[Shared, Description | Undecidable]()
         self._warned: set[str] = set()
-        self._found = self._reported = 0
-        self._is_watching = False
-        self._expects_some = is_first and not self.record.is_empty()  # Then even a count of 0 is shown, once.
+        self._is_interactive, self._is_watching = runs.is_interactive(), False
         self._former: FormerKeys | None = None
         if self.record.has_former_keys():
             from tasksprint.legacy.digests_0_7 import record_keys
 
             self._former = record_keys.FormerKeys(self.record)
         self._has_missed = False  # Whether a call's key was not in the record.
-        self._earlier: dict[bytes, int] = {}  # The tasks that earlier scripts have sent under the Executor's name.
+        self._lookups, self._functions = 0, set[str]()  # The latter are those of the calls that were not skipped.
 
     def attach(self, session: Session) -> None:
-        self._session = session
+        self._session, self._earlier = session, EarlierCalls(self._run, session)
         session.data.cleanups.append(self._close)
-        session.named.tickets_of_tasks = self._tickets_of_tasks
         session.files.keep_change = self.record.keep_change
 
+    def watch(self, contexts: Contexts) -> None:
+        """Have the workers report what their calls use."""
+        self._libraries = contexts.state.configured_libraries
+        contexts.watch = partial(_watch_of, self._session, self.record.folder)
+
+    # --- The script's state at the first call, which is what workers get ---
+
+    @property
+    def follows_chunks(self) -> bool:
+        """Whether a Pool must make its usual chunks, which decide the random numbers of a seeded script."""
+        is_seeded = self._seed is not None or bool(seeded.seeded_states() if self._preparation.seeds else None)
+        return is_seeded and not self.record.has_former_results()  # Legacy: release 0.7 has recorded single items.
+
     @cached_property
-    def _common(self) -> tuple[Description | Undecidable, str]:
-        """The setup and the working directory, as they are at the first call."""
-        seeds = seeded.seeded_states() if self._follows_seeds else {}
-        return self._described((self._setup, seeds), is_setup=True), os.getcwd()
+    def _seeds(self) -> dict[str, bytes]:
+        return {} if self._preparation.seeds is None else seeded.seeded_states()
+
+    @cached_property
+    def _of_seeds(self) -> bytes:
+        return xxh3_128_digest(b"".join(self._seeds.values()))
+
+    @cached_property
+    def _common(self) -> Description | Undecidable:
+        variables = ascii(sorted(self._preparation.environment.items())).encode()
+        found = self._described(self._initializer)
+        if isinstance(found, Undecidable):
+            return found
+        own = {
+            "the initializer differs": found.digest,
+            "environment= differs": xxh3_128_digest(variables),
+            "seed= differs": self._seed,
+            **library_settings.of_python(),
+        }
+        found.parts |= own
+        found.digest = xxh3_128_digest(ascii(list(own.values())).encode())
+        if self._former is not None:
+            setup = (*self._initializer, variables, self._seed), self._seeds
+            found.former = self._former.digests_of(setup, self._of_handle, is_setup=True)
+        return found
+
+    @cached_property
+    def _desk(self) -> Desk:
+        preparation, scope = self._preparation, self._session.directory.scope
+        settings = library_settings.of_packages(self._libraries())
+        process = ProcessState(preparation.environment, preparation.requirements.identity, settings)
+        sent = None if self._session.job.settings.is_on_this_machine else sorted(map(scope.shown, scope.sent))
+        position = None if self._is_interactive else 0 if preparation.seeds is None else preparation.seeds.position
+        draws = seeded.Draws(self._seeds, has_seed=self._seed is not None, position=position)
+        state = preparation.environment, preparation.requirements.identity, settings, sent
+        rows = SharedRows(self.record, sender.of_this_script(*state)) if self._session.job.settings.name else None
+        return Desk(self._run, self.record, Dependencies(self.record, process, scope, self._is_busy, sent), draws, rows)
+
+    def _is_busy(self, function: str | None) -> bool:
+        """Return whether a call of this function is unfinished, or with None, any call."""
+        names = self._functions.copy() if function is None else self._functions & {function}
+        tallies = map(self._session.open_calls.counter.tally, names)
+        return any(each.submitted > each.done + each.failed + each.cancelled for each in tallies)
 
     # --- The user's threads ---
 
     def on_put(self, handle: Shared, data: Any) -> None:
         self._of_data[handle] = self._described(data)
 
-    def tickets_for(self, function: Any, name: str) -> Callable[[Any], Ticket | None]:
+    def tickets_for(self, function: Any, name: str, options: Options) -> TicketFor:
         """Describe a function as it is now, and return what gives the ticket for the arguments of each call."""
-        (common, here), own = self._common, self._described(function)
+        common, desk = self._common, self._desk
+        own = Undecidable(HAS_QUORUM) if options["quorum"] > 1 else self._described(function)
         if isinstance(common, Undecidable) or isinstance(own, Undecidable):
-            self._warn(name, common if isinstance(common, Undecidable) else own)
-            return lambda _: None
+            reason = common if isinstance(common, Undecidable) else own
+            return lambda _: self._without_ticket(name, reason)
+        desk.dependencies.follow(self._run.outputs)
         start, texts, earlier = common.digest + own.digest, common.texts + own.texts, common.earlier + own.earlier
-        has_bytecode = common.has_bytecode or own.has_bytecode
+        has_bytecode, is_dynamic = common.has_bytecode or own.has_bytecode, common.is_dynamic or own.is_dynamic
+        code = start, own.parts | common.parts
+        change = self._run.changes.reason(name, code[1]) or tickets.NEW
+        self._earlier.on_function(name, *code)
+        numbers, first = self._session.open_calls.numbers, max(self._session.job.first_task, 1)
 
         def ticket_for(arguments: Any) -> Ticket | None:
             found = _of_simple(arguments) or self._described(arguments)
             if isinstance(found, Undecidable):
-                self._warn(name, found)
+                self._without_ticket(name, found)
                 return None
-            digest = xxh3_128(start + found.digest).digest()
-            after = b"".join(each.id for each in (*earlier, *found.earlier)) if earlier or found.earlier else b""
-            ticket = Ticket(self.record, b"%s%d" % (digest, self._run.count(digest)), here, texts + found.texts, after)
-            ticket.id = os.urandom(12)
+            digest = xxh3_128_digest(start + found.digest)
+            after = (*earlier, *found.earlier)
+            ticket = Ticket(desk, b"%s%d" % (digest, self._run.count(digest)), name, after)
+            # A skipped call has a number too, so that the others get the random numbers of a run without a record.
+            ticket.number = number = next(numbers)
+            ticket.seed_number, ticket.reason, ticket.code = number - first + 1, change, code
+            ticket.is_dynamic, ticket.texts = is_dynamic or found.is_dynamic, texts + found.texts
             if has_bytecode or found.has_bytecode:
                 ticket.python = PYTHON
             if self._former is not None:
                 ticket.former = self._former.keys_of([common, own, found], self._run.count)
-                self._former.migrate(ticket)
+                self._former.migrate(ticket, self._of_seeds)
             return ticket
 
         return ticket_for
 
-    def future_for(self, ticket: Ticket, name: str, weight: int, needs: tuple[set[str], set[str]]) -> Call[Any] | None:
+    def future_for(self, ticket: Ticket, weight: int, needs: tuple[set[str], set[str]]) -> Call[Any] | None:
         """Return the future of a call that need not run. `needs` are the modules and the globals of its result."""
-        if (running := self._taken_over(ticket)) is not None:
+        if (running := self._earlier.former_call(ticket)) is not None:
+            self._run.report.unchecked += weight
+            self._count(ticket.function, weight, "")
             return running
-        if (found := self._load(ticket)) is None:
+        if (found := self.load(ticket, weight)) is None:
             return None
-        call = FoundCall(self._session, self._count(name, weight), name, None)
+        call = FoundCall(self._session, ticket.number, ticket.function, None)
         call.ticket, call.stored, (call.modules, call.names) = ticket, (self.record, found[0]), needs
         call.set_result(found[1])
         return call
 
-    def outcome_for(self, ticket: Ticket, name: str, weight: int) -> Found | None:
-        if (found := self._load(ticket)) is None:
-            return None
-        self._count(name, weight)
-        return Found(found[1])
-
-    def _load(self, ticket: Ticket) -> tuple[Entry, Any] | None:
+    def load(self, ticket: Ticket, weight: int) -> tuple[Entry, Any] | None:
+        """Return the entry and the result of a call that can be skipped, and count the call in any case."""
         self._session.open_calls.check_open()
-        if (entry := ticket.find()) is None or (data := self.record.read(entry)) is None:
-            if self._expects_some or not self._has_missed:
-                self._has_missed = self._has_missed or self.record.find(ticket.key) is None
-                self._note(0)
+        try:
+            found = self._load(ticket, weight)
+        except Damaged:
+            found, ticket.reason = None, DAMAGED
+        count = partial(self._count, ticket.function, weight)
+        if self._earlier.claim(ticket, count, is_found=found is not None):
+            self._functions.add(ticket.function)
+        else:
+            count(ticket.reason if found is None else "")
+        return found
+
+    def _load(self, ticket: Ticket, weight: int) -> tuple[Entry, Any] | None:
+        if not self._run.has_found_record or (entry := self.record.find(ticket.key)) is None:
+            self._has_missed = True
             return None
+        uses = None if entry.worker is None else ticket.holds(entry)
+        if uses is None and (entry.worker is not None or not self._holds_as_in_0_7(ticket, entry)):
+            return None
+        if (data := self.record.read(entry)) is None:
+            raise Damaged
         try:
             value = blobs.loads(memoryview(data))[1]
-        except Exception:  # Unpickling runs the user's code, or needs a package that has changed.
+        except Exception:  # Unpickling runs the user's code.
+            ticket.reason = UNLOADABLE
             return None
         ticket.id = entry.id
+        if uses is None:
+            self._run.report.unchecked += weight
+        elif uses.own:
+            ticket.on_found(uses)
         return entry, value
 
-    def _taken_over(self, ticket: Ticket) -> Call[Any] | None:
-        if not self._earlier:
-            return None
-        key = next(filter(self._earlier.__contains__, ticket.former.values()), ticket.key)
-        if (task := self._earlier.pop(key, None)) is None or (call := self._session.named.find(task)) is None:
-            return None
-        has_failed = call.done() and (call.cancelled() or call.exception() is not None)
-        if has_failed or not isinstance(call.ticket, Ticket) or call.ticket.after != ticket.after:
-            call.ticket = None
-            return None
-        call.ticket.successor = ticket
-        self._note(1)
-        return call
+    def _holds_as_in_0_7(self, ticket: Ticket, entry: Entry) -> bool:
+        """Legacy: compare the seeds, and the files that the arguments name."""
+        from tasksprint.legacy.digests_0_7.record_inputs import inputs_of
 
-    def _count(self, name: str, weight: int) -> int:
-        """Count a call that was found, and return its number."""
-        calls = self._session.open_calls
+        inputs = inputs_of(self._session.directory.scope.here, ticket.texts, ticket.after)
+        ticket.reason = "the seeds or the files among the arguments differ"
+        return (entry.uses, entry.inputs) == (self._of_seeds, inputs)
+
+    def _count(self, function: str, weight: int, reason: str) -> None:
+        """Count a call that runs for a reason, or else is skipped."""
+        report = self._run.report
         with self._session.thread.lock:
-            calls.counter.tally(name).found += weight
-            self._note(weight)
-            return next(calls.numbers)
+            self._lookups += 1
+            if reason:
+                report.reasons[reason] += weight
+                self._functions.add(function)
+            else:
+                report.skipped += weight
+                self._session.open_calls.counter.tally(function).found += weight
+            if not self._is_watching:
+                self._is_watching = True
+                self._session.thread.interrupt(self._watch)
 
-    def _described(self, value: Any, *, is_setup: bool = False) -> Description | Undecidable:
+    def _described(self, value: Any) -> Description | Undecidable:
         try:
             found = sameness.describe(value, sameness.Walk(self._of_handle))
         except Undecidable as error:
             return error
         if self._former is not None:
-            found.former = self._former.digests_of(value, self._of_handle, is_setup=is_setup)
+            found.former = self._former.digests_of(value, self._of_handle, is_setup=False)
         return found
 
     def _of_handle(self, handle: Any) -> Description:
         if isinstance(handle, Shared) and isinstance(found := self._of_data.get(handle), Description):
             return found
-        if not isinstance(ticket := getattr(handle, "ticket", None), Ticket):
+        ticket = getattr(handle, "ticket", None)
+        if not isinstance(ticket := getattr(ticket, "successor", ticket), Ticket):
             raise Undecidable("one of its arguments is a future or data from put() for which that holds too")
-        found = Description((own := ticket.successor or ticket).key, [], [ticket])
-        found.has_bytecode, found.former = bool(own.python), own.former
+        found = Description(ticket.key, [], [ticket])
+        found.has_bytecode, found.former = bool(ticket.python), ticket.former
         return found
 
-    def _warn(self, name: str, reason: object) -> None:
+    def _without_ticket(self, name: str, reason: object) -> None:
+        self._count(name, 1, f"the calls of {name} cannot be compared")
         if name not in self._warned:
             self._warned.add(name)
             warn_user(NOT_RECORDED.format(name, reason))
 
-    def _note(self, count: int) -> None:
-        self._found += count
-        if not self._is_watching:
-            self._is_watching = True
-            self._session.thread.interrupt(self._watch)
-
     # --- The session's thread ---
 
     def _watch(self, before: int = -1) -> None:
-        if (found := self._found) != before:
-            self._session.thread.later(QUIET_S, lambda: self._watch(found))
+        if (lookups := self._lookups) != before:
+            self._session.thread.later(QUIET_S, lambda: self._watch(lookups))
         else:
             self._is_watching = False
             self._report()
 
     def _report(self, *, is_last: bool = False) -> None:
-        count, self._reported = self._found - self._reported, self._found
-        is_news, self._expects_some = count or self._expects_some, False
-        if is_news and (is_notebook() or (sys.stderr is not None and sys.stderr.isatty())):
-            print(f"tasksprint: found {counted(count, 'call')} of an earlier run in {self._shown}", file=sys.stderr)
+        if self._is_interactive:
+            self._run.show()
         with suppress(RecordFailed):  # The next result that is added reports this.
-            if self._former is not None:
-                self.record.commit()
+            self.record.commit()
             # While old entries are being matched, the remaining ones may still come.
             if self._has_missed and (is_last or not (self._former and self._former.matched)):
                 self._report_unmatched()
@@ -262,16 +309,6 @@ class Resumer:
         for python, count in counts.items():
             warn_user(UNMATCHED.format(counted(count, "call"), self._shown, python))
 
-    def _tickets_of_tasks(self, job: str, first_task: int) -> dict[int, Any]:
-        """Return the tickets of the calls that earlier scripts have sent, unless their input files have changed."""
-        found = {}
-        for key, python, task, details in self.record.sent(job, first_task):
-            ticket, stamps = Ticket.stored(self.record, key, details)
-            ticket.python = python
-            if tickets.stamps_of(ticket.here, [path for path, _, _ in stamps]) == stamps:
-                found[task], self._earlier[key], ticket.is_sent = ticket, task, True
-        return found
-
     def _close(self) -> None:
         self._report(is_last=True)
         self._leave()
@@ -280,21 +317,26 @@ class Resumer:
 class ResumingSubmitter:
     """Submits only those items of a `map` that are not in the record."""
 
-    def __init__(self, resumer: Resumer, function: Any, name: str, rest: ItemSubmitter, on_done: OnDone | None) -> None:
-        self._resumer, self._name, self._rest, self._on_done = resumer, name, rest, on_done
-        self._ticket_for = resumer.tickets_for(function, name)
+    def __init__(self, resumer: Resumer, ticket_for: TicketFor, rest: ItemSubmitter, on_done: OnDone | None) -> None:
+        self._resumer, self._ticket_for, self._rest, self._on_done = resumer, ticket_for, rest, on_done
 
     def submit(self, arguments: tuple[Any, ...]) -> Outcome:
         ticket = self._ticket_for(arguments)
-        found = None if ticket is None else self._resumer.outcome_for(ticket, self._name, self._rest.weigh(arguments))
-        if found is None:
+        if ticket is None or (loaded := self._resumer.load(ticket, self._rest.weigh(arguments))) is None:
             return self._rest.submit(arguments, ticket)
+        found = Found(loaded[1])
         if self._on_done is not None:
             self._on_done([found])
         return found
 
     def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
         self._rest.cancel([each for each in unread if type(each) is not Found], kills=kills)
+
+
+def _watch_of(session: Session, record: Path) -> tuple[Any, ...]:
+    own = [str(record), str(session.job.cluster.result().folder)]
+    kernel = "" if session.job.settings.is_on_this_machine else running_kernel()
+    return tuple(Watch(tuple(session.directory.scope._replace(marks=())), own, kernel))
 
 
 def with_keywords(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:

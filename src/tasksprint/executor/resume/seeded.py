@@ -2,7 +2,12 @@
 
 import random
 import sys
+from collections.abc import Iterable, Mapping
+from typing import Any
 
+from xxhash import xxh3_128_digest
+
+from tasksprint.basics import seed_watch
 from tasksprint.sdk import seeding
 from tasksprint.sdk.import_hook import is_complete
 
@@ -10,6 +15,28 @@ WORDS, MIDDLE, MASK, HIGH = 624, 397, 0xFFFFFFFF, 0x80000000
 BLOCKS_MAX = 300  # A seed of `random` is recognized until the script has drawn this many blocks of 312 floats.
 KEY_WORDS_MAX = 64  # The size of the largest seed that is recognized. Python's own has 624 words.
 TORCH_SEED_MAX = 1 << 48  # torch's own seed has 64 random bits.
+
+
+class Draws:
+    """Says what the random numbers of an Executor's calls follow from, apart from a `seed=` that the key has."""
+
+    def __init__(self, states: Mapping[str, bytes], *, has_seed: bool, position: int | None) -> None:
+        """`states` are the script's seeded generators, and `position` is that of the Executor among the script's.
+
+        In an interactive session the position is None, because it grows each time that a cell is run.
+        """
+        self._states = {name: xxh3_128_digest(state) for name, state in states.items()}
+        self._has_seed, self._position = has_seed, position
+
+    def origins(self, generators: Iterable[str], place: tuple[int, int]) -> dict[str, Any]:
+        """`place` is the seed of a joblib loop or 0, and the call's position. Any numbers will do for None."""
+        where = place[1] if self._position is None else (self._position, *place)
+        return {
+            name: (self._states.get(name), where)
+            if self._has_seed or name in self._states or name == seeding.OF_INITIALIZER
+            else None
+            for name in generators
+        }
 
 
 def seeded_states() -> dict[str, bytes]:
@@ -30,11 +57,20 @@ def _is_torch_seeded() -> bool:
 
 
 def _is_random_seeded() -> bool:
-    """`random` keeps no trace of a seed but its state. So run the generator backwards, to its first state.
+    """The present state shows a recent `setstate` too."""
+    if seed_watch.is_seeded or _stems_from_seed(random.getstate()[1]):
+        return True
+    return (
+        seed_watch.is_seeded is None and seed_watch.first_state is not None and _stems_from_seed(seed_watch.first_state)
+    )
+
+
+def _stems_from_seed(words: tuple[int, ...]) -> bool:
+    """Run the generator backwards, to its first state.
 
     The constants are those of https://www.math.sci.hiroshima-u.ac.jp/m-mat/MT/MT2002/emt19937ar.html.
     """
-    *state, position = random.getstate()[1]
+    *state, position = words
     initial = [19650218]
     for index in range(1, WORDS):
         initial.append((1812433253 * _spread(initial[-1]) + index) & MASK)

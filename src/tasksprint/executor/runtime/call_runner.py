@@ -4,7 +4,7 @@ import asyncio
 import logging
 import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
@@ -31,6 +31,7 @@ from tasksprint.limits import ANNOUNCED_BYTES, MIB, PERMITS_MAX
 from tasksprint.pickling import blobs
 from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import Restart, split_failure
 from tasksprint.wire.results import Piece
@@ -49,6 +50,10 @@ class Arguments(Protocol):
     """Supplies the futures that a task cannot refer to directly. `actors.future_arguments` documents the methods."""
 
     def holds_back(self, call: Call[Any], retry: Callable[[], None]) -> bool: ...
+
+    def park(self, call: Call[Any]) -> None: ...
+
+    def unpark(self, call: Call[Any], retry: Callable[[], None]) -> None: ...
 
     def missing(self, request: CallRequest) -> str: ...
 
@@ -88,6 +93,10 @@ class CallRunner:
         self._fetch_slots = asyncio.Semaphore(FETCHES)
         self._fetch_order = FetchOrder(lambda: job.calls.results.bytes_received)
         self._not_cached: set[str] = set()  # The functions whose results the user knows to be missing from the cache.
+        # With `resume=`, it returns whether a new call waits for the task of an earlier script instead of being sent.
+        self.takes_over: Callable[[Call[Any]], bool] = lambda _: False
+        self._waiting: set[Call[Any]] = set()  # Those calls.
+        self._holders: dict[int, Callable[[End], None]] = {}  # What gets the end of a task in place of `conclude`.
 
     # --- Starting and killing ---
 
@@ -95,7 +104,7 @@ class CallRunner:
         request = call.request
         if request is None or call.withdrawn or call not in self._open.calls:
             return
-        if self._arguments.holds_back(call, partial(self.start, call)):
+        if self.takes_over(call) or self._arguments.holds_back(call, partial(self.start, call)):
             return
         self._is_limited_here |= not _takes_limit(request)
         if self._is_full():
@@ -146,11 +155,6 @@ class CallRunner:
             self._open.reject(call, error)
             return True
 
-    def adopt(self, call: Call[Any]) -> None:
-        """Resolve a call whose task an earlier process has started."""
-        self.by_task[call.task] = call
-        self._job.adopt(call.task, self._on_task_end)
-
     def _build_task(self, call: Call[Any]) -> StartTask:
         job, is_named = self._job, bool(self._job.settings.name)
         task = task_builder.task_of(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
@@ -173,7 +177,7 @@ class CallRunner:
 
     def kill(self, call: Call[Any]) -> None:
         self.leases.end()
-        if call.task in self.by_task:
+        if call.task in self.by_task and call not in self._waiting:
             self._job.calls.kill(call.task)
         # The call has no task on the cluster: it has not been sent yet, or its result is being fetched.
         elif not call.done():
@@ -200,6 +204,60 @@ class CallRunner:
             self._job.restarts.add(items[0], restart, len(items))
             self._job.left_out.follow(restart.task, call)
 
+    # --- The tasks of earlier scripts ---
+
+    def adopt(self, call: Call[Any], holder: Callable[[End], None] | None) -> None:
+        """Resolve a call whose task an earlier process has started. With a holder, that is left to `conclude`."""
+        self.by_task[call.task] = call
+        if holder is not None:
+            self._holders[call.task] = holder
+        self._job.adopt(call.task, self._on_task_end)
+
+    async def pickled_value(self, end: End) -> bytes | memoryview | None:
+        """Return the pickle of the value that a task has returned, or None if it has none that can be fetched."""
+        if end.state != "done":
+            return None
+        if (text := end.values.get("value")) is not None:
+            piece, data = Piece(len(text), b"", False, text), None
+        else:
+            try:
+                async with self._fetch_slots:
+                    piece, data = await fetch_copy(self._job.calls, end, "value")
+            except ClusterError, OSError:
+                return None
+            if piece.path is not None:
+                piece.path.unlink(missing_ok=True)
+        kind, pickled, _ = _parts(piece, data)
+        return pickled if kind == blobs.VALUE else None
+
+    def after(self, call: Call[Any], action: Callable[[], None]) -> None:
+        """Run the action once the call has ended."""
+        self._passed.after([call], action)
+
+    def wait(self, call: Call[Any], task: int) -> None:
+        """Keep a call, and all that need it, in the script until `resolve_like` or `send_instead`.
+
+        `task` is that of the earlier call, or 0 if that has ended, so that it is too late to cancel.
+        """
+        self._waiting.add(call)
+        self._arguments.park(call)
+        with self._job.thread.lock:
+            call.task, call.begun = task, not (task or call.withdrawn)
+
+    def resolve_like(self, call: Call[Any], earlier: Call[Any]) -> None:
+        """Give a waiting call the task and the result of an earlier one. It does not count as one that has run."""
+        self._waiting.remove(call)
+        call.task, call.has_files = earlier.task, earlier.has_files
+        self._open.uncount(call)
+        self._open.resolve(call, earlier.result())
+
+    def send_instead(self, call: Call[Any]) -> None:
+        """Give a waiting call a task of its own, unless it has ended."""
+        self._waiting.remove(call)
+        with self._job.thread.lock:
+            call.task, call.begun = 0, call.done()
+        self._arguments.unpark(call, partial(self.start, call))
+
     # --- Tasks that have ended ---
 
     def _on_task_end(self, end: End) -> None:
@@ -207,8 +265,10 @@ class CallRunner:
         self.nested.on_end(end.task)
         self.leases.on_logged_end(call, end)
         self._observe(call, end)
-        if call in self._open.calls:
-            self._conclude(call, end)
+        if (holder := self._holders.pop(end.task, None)) is not None:
+            holder(end)
+        elif call in self._open.calls:
+            self.conclude(call, end)
         self._start_held_back()
 
     def _on_lapsed(self, lease: int) -> None:
@@ -226,7 +286,7 @@ class CallRunner:
         else:
             self.start(call)
 
-    def _conclude(self, call: Call[Any], end: End) -> None:
+    def conclude(self, call: Call[Any], end: End) -> None:
         """Resolve a call's future with the outcome of its task, or resubmit the call."""
         request = call.request
         call.size, call.name = call.size + end.size, call.name or end.name
@@ -366,7 +426,7 @@ class CallRunner:
         self._arguments.on_result(call, piece, data)
         if call.ticket is not None and not is_recorded and (result := _to_record(call, piece, data)) is not None:
             try:
-                call.ticket.add(result[1])
+                call.ticket.add(*result[1:])
                 call.ticket.commit()
             except outcomes.RecordFailed as error:
                 self._open.reject(call, refusals.marked(error))
@@ -409,14 +469,16 @@ def _loaded(piece: Piece, data: memoryview | None) -> tuple[str, Any]:
     return blobs.read_text(piece.read()[1:-1].decode()) if data is None else blobs.loads(data)
 
 
+def _parts(piece: Piece, data: memoryview | None) -> tuple[str, bytes | memoryview, Sequence[Any]]:
+    return (*blobs.unpacked(piece.read()[1:-1].decode()), []) if data is None else blobs.split(data)
+
+
 def _to_record(call: Call[Any], piece: Piece, data: memoryview | None) -> Result | None:
     """Return what `resume=` records of a call, if it has returned a value."""
     if call.ticket is None:
         return None
-    if data is not None:
-        return (call.ticket, [data]) if data[:1] == blobs.VALUE.encode() else None
-    kind, pickled = blobs.unpacked(piece.read()[1:-1].decode())
-    return (call.ticket, blobs.file_parts(kind, pickled, [])) if kind == blobs.VALUE else None
+    kind, pickled, buffers = _parts(piece, data)
+    return (call.ticket, pickled, buffers) if kind == blobs.VALUE else None
 
 
 def _takes_limit(request: CallRequest) -> bool:

@@ -77,6 +77,13 @@ class OpenCalls:
         self._count(call, error)
         self._finish(call, call.set_exception, error)
 
+    def uncount(self, call: Call[Any]) -> None:
+        """Take an unfinished call out of the progress, because it is counted in another way."""
+        with self._thread.lock:
+            if call.tally is not None:
+                call.tally.submitted -= call.weight
+                call.tally = None
+
     def _count(self, call: Call[Any], error: BaseException | None) -> None:
         """Count an outcome before the future gets it, so that the user never sees a count that lags behind."""
         if call.tally is not None and not call.withdrawn:

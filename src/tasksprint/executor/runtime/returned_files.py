@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from tasksprint.basics import refusals
 from tasksprint.executor.files import missing
@@ -34,7 +34,7 @@ DISCARDED = (
     "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
     "to keep such a file, name it or its directory in outputs=[...]; the path is %r"
 )
-Result = tuple[Ticket, Sequence[bytes | memoryview]]  # What `resume=` records, with the parts of the value's file.
+Result = tuple[Ticket, bytes | memoryview, Sequence[Any]]  # What `resume=` records, with a pickle and its buffers.
 _logger = logging.getLogger("tasksprint")
 
 
@@ -126,9 +126,9 @@ class ReturnedFiles:
         if result is None:
             yield []
             return
-        (ticket, parts), is_applied = result, False
+        ticket, is_applied = result[0], False
         try:
-            yield [partial(ticket.begin_change, parts, pack, self.directory.scope)]
+            yield [partial(ticket.begin_change, result[1:], pack, self.directory.scope)]
             is_applied = True
         finally:
             ticket.end_change(is_applied=is_applied)

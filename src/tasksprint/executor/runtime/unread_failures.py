@@ -30,6 +30,10 @@ class UnreadFailures:
         """Note that the script has got an exception in another way than by having it raised."""
         self.is_seen |= any(error is each for each, _, _ in self._failures)
 
+    def forget(self, error: BaseException | None) -> None:
+        """Remove the failure of a call that runs again."""
+        self._failures = [each for each in self._failures if each[0] is not error]
+
     def take(self) -> BaseException | None:
         """Forget the failures, and return the first unless the script has seen any."""
         failures, self._failures = self._failures, []

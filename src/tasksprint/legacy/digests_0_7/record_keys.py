@@ -5,14 +5,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import PurePath
-from types import CodeType
+from types import CodeType, ModuleType
 from typing import Any
 
 from xxhash import xxh3_128
 
-from tasksprint.executor.resume import sameness
+from tasksprint.executor.caller_code import sameness
+from tasksprint.executor.caller_code.sameness import Description, Undecidable
 from tasksprint.executor.resume.record import Record
-from tasksprint.executor.resume.sameness import Description, Undecidable
 from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.legacy.digests_0_7.pythons import Python, available
 from tasksprint.pickling import generated
@@ -28,6 +28,9 @@ class _Walk(sameness.Walk):
 
     def chains(self, code: CodeType) -> list[tuple[str, ...]]:
         return self._python.describe(code).chains
+
+    def is_namespace(self, value: Any) -> bool:
+        return isinstance(value, ModuleType) and super().is_namespace(value)
 
     def of_text(self, text: str, add: Callable[[bytes], None]) -> None:
         return None
@@ -71,10 +74,10 @@ class FormerKeys:
         keys = {digest: b"%s%d" % (digest, count(digest)) for digest in set(digests.values())}
         return {python: keys[digest] for python, digest in digests.items()}
 
-    def migrate(self, ticket: Ticket) -> None:
+    def migrate(self, ticket: Ticket, seeds: bytes) -> None:
         """Give the ticket's key to the entry that has one of its former keys."""
         for python, key in ticket.former.items():
-            if self._record.rename(key, ticket.key, ticket.python):
+            if self._record.rename(key, ticket.key, ticket.python, seeds):
                 self.matched.add(f"3.{python.minor}")
                 return
 

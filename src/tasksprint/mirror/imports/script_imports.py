@@ -80,6 +80,10 @@ class ScriptImports:
         self._seen = (script_version, snapshots.version)
         return has_new_code or before != (snapshots.version, self._repeated, len(self._settings))
 
+    def configured_libraries(self) -> dict[str, Sequence[str] | None]:
+        assigned = self.snapshots.script.uses.intercepted if self.sends_settings else {}
+        return {**assigned, **{each.module: None for each in self._setups if each.is_imported_too}}
+
     def _may_need_script(self) -> bool:
         """Return whether a worker may find that it lacks something which an import of the script would give it."""
         script, pinned = self.snapshots.script, self.modules.pinned.keys()
