@@ -109,6 +109,8 @@ def resume(run: Run) -> Rows:
     for label, ours, other, name in [
         ("The first", found["recording"], found["plain"], "without it"),
         ("One that finds every call", found["found"], found["joblib_found"], "with `joblib.Memory`"),
+        ("The first, with files", found["files_recording"], found["files_plain"], "without it"),
+        ("A worker's imports", found["imports_recording"], found["imports_plain"], "without it"),
     ]:
         rows.append([label, duration(ours), f"{duration(other)} {name}", f"{ours / other:.2f}"])
     return rows
