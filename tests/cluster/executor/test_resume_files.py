@@ -295,6 +295,25 @@ def test_a_listing_ignores_what_the_calls_themselves_add(project):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("folder", ["folder", "'data'"])
+def test_the_record_grows_linearly_if_each_call_lists_a_directory_and_adds_to_it(local, folder):
+    local.script(f"""
+        def call(case, folder):
+            Path(f"data/{{case}}.out").write_text(str(len(glob.glob({folder} + "/*.csv"))))
+        with Executor() as ex:
+            list(ex.map(call, range(300), ["data" * ({folder!r} == "folder")] * 300))
+    """)
+    local.write({f"data/{each}.csv": "" for each in range(1_000)})
+    local.run()
+    assert (local.run().said, (local / "done/calls.db").stat().st_size < 300 * 2_000) == (
+        "skipped 300 calls and ran 0",
+        True,
+    )
+    local.write({"data/new.csv": ""})
+    assert local.run().said == "skipped 0 calls and ran 300 because data/new.csv has appeared"
+
+
+@pytest.mark.slow
 def test_the_files_of_nested_calls_count_for_the_outer_one(project):
     project.script(
         """

@@ -5,8 +5,8 @@ it. Its *entry* has the result, and the *facts* that its worker has reported (`w
 record has its key and all of those facts still hold.
 
 - `caller_code.sameness` gives a call its digest, `library_settings` adds to it, and `changes` says which part differs.
-- `dependencies` completes and compares the facts: those of files with `file_states` and `outputs`, and the others with
-  `process_state`. `seeded` says what the call's random numbers follow from.
+- `dependencies` completes and compares the facts: those of files with `file_states`, `listings` and `outputs`, and
+  the others with `process_state`. `seeded` says what the call's random numbers follow from.
 - `record` is the database, `lock` guards it, and `tickets` follows one call from its lookup to its entry.
 - `runs` counts equal calls, `report` says what has happened, and `resumer` connects all this to an Executor.
   `earlier_calls` takes over what a named Executor has left running, with the rows of `sent_calls` and `sender`.

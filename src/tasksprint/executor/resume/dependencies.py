@@ -13,6 +13,7 @@ from time import time_ns
 from typing import Any, NamedTuple
 
 from tasksprint.executor.resume import file_states
+from tasksprint.executor.resume.listings import Listing, Listings
 from tasksprint.executor.resume.outputs import REWRITTEN, Outputs
 from tasksprint.executor.resume.process_state import ProcessState
 from tasksprint.executor.resume.record import Record
@@ -64,6 +65,7 @@ class Dependencies:
         self._began_ns = began_ns or time_ns() - TICK_NS
         self._lock, self._memories = threading.Lock(), dict[int, Memory]()
         self._recorded: dict[int, dict[int, list[Fact]]] = {}  # The memories of this Executor's workers.
+        self._listings = Listings(record)
         self.outputs: Outputs
 
     def follow(self, outputs: Outputs) -> None:
@@ -123,24 +125,12 @@ class Dependencies:
         elif kind in OUTPUTS:
             ending = self.outputs.difference(fact, self._path(name), entry, is_idle=not self._is_busy(None))
         elif kind == LISTED:
-            return self._of_listing(name, *state)
+            return self._listings.difference(name, self._path(name), Listing(*state), self.outputs)
         elif kind == SETTING:
             return "" if fact == self._sent else "other files are sent to the workers"
         else:
             return os.fsdecode(name) if kind == UNKNOWN else self._process.difference(fact, is_dynamic=False)
         return ending and f"{os.fsdecode(name)} {ending}"
-
-    def _of_listing(self, folder: bytes, names: list[bytes], function: str, run: int) -> str:
-        """What calls of the same function write does not count, and neither does what later ones of its run add."""
-        try:
-            then, now = set(names), set(os.listdir(self._path(folder)))
-        except OSError:
-            return f"{os.fsdecode(folder)} {file_states.GONE}"
-        for each in sorted((then ^ now) - {BYTECODE.encode()}):
-            made = self.outputs.made(name := os.path.normpath(os.path.join(folder, each)))
-            if made is None or not (made.function == function or (made.run == run and each in now)):
-                return f"{os.fsdecode(name)} {file_states.APPEARED if each in now else file_states.GONE}"
-        return ""
 
     # --- Recording a call ---
 
@@ -182,7 +172,7 @@ class Dependencies:
             yield from self._as_unseen(name)
         elif kind == LISTED:
             unsent = self._unsent(name, state[0]) if state[1] else []
-            yield kind, name, ([*state[0], *unsent], function, self.outputs.run)
+            yield kind, name, tuple(self._listings.add(name, [*state[0], *unsent], function, self.outputs))
             yield from [self._sent] if unsent else ()
         elif kind == APPENDED and (offset := offsets.get(os.fsdecode(name))) is not None:
             yield kind, name, (offset, offset + state[1] - state[0], state[2])

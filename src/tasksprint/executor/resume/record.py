@@ -39,7 +39,7 @@ COMMIT;
 ANY_PYTHON, UNKNOWN_PYTHON = "", "?"  # Legacy: the second is in the entries of release 0.7.
 # `python` is the version for which a key holds. `is_told` is set once the user has heard that it was not matched.
 # `memories` has what each worker has read, `made` the latest call that has written each file, and `functions` what the
-# latest run knew of each function. `outputs` explains `members`.
+# latest run knew of each function. `outputs` explains `members`, and `listings` has its own module.
 TO_VERSION_2 = f"""
 BEGIN;
 ALTER TABLE results ADD COLUMN python TEXT DEFAULT '{UNKNOWN_PYTHON}';
@@ -48,6 +48,7 @@ ALTER TABLE results ADD COLUMN worker INTEGER;
 ALTER TABLE results ADD COLUMN uses BLOB;
 ALTER TABLE results ADD COLUMN checksum BLOB;
 CREATE TABLE memories (worker INTEGER, position INTEGER, facts BLOB, PRIMARY KEY (worker, position)) WITHOUT ROWID;
+CREATE TABLE listings (digest BLOB PRIMARY KEY, names BLOB);
 CREATE TABLE made (name BLOB PRIMARY KEY, details BLOB) WITHOUT ROWID;
 CREATE TABLE members (name BLOB, id BLOB, PRIMARY KEY (name, id)) WITHOUT ROWID;
 CREATE TABLE functions (name BLOB PRIMARY KEY, parts BLOB);
@@ -171,6 +172,13 @@ class Record:
     def memory(self, worker: int, start: int = 0) -> dict[int, list[Any]]:
         rows = self._run("SELECT position, facts FROM memories WHERE worker = ? AND position >= ?", worker, start)
         return {position: facts for position, data in rows if (facts := _unsealed(data)) is not None}
+
+    def add_listing(self, digest: bytes, names: list[bytes]) -> None:
+        self._run("INSERT OR REPLACE INTO listings VALUES (?, ?)", digest, _sealed(names))
+
+    def listing(self, digest: bytes) -> set[bytes] | None:
+        rows = self._run("SELECT names FROM listings WHERE digest = ?", digest)
+        return set(found) if rows and (found := _unsealed(rows[0][0])) is not None else None
 
     def add_made(self, name: bytes, made: Made) -> None:
         self._run("INSERT OR REPLACE INTO made VALUES (?, ?)", name, _sealed(tuple(made)))

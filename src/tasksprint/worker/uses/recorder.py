@@ -3,6 +3,7 @@
 import os
 import pickle
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from time import monotonic
@@ -27,6 +28,7 @@ from tasksprint.worker.uses.watch import Watch
 
 PATH_CHARS = 4_096
 ARGUMENT_OBJECTS = 1_000  # So many objects of a call's arguments are searched for the paths that they name.
+LISTINGS_KEPT = 16  # For each directory. Further ones count only for their own calls.
 # A result may be lost or not be recorded, and a gap in a worker's memory makes its later calls run again. So the whole
 # memory is sent once more whenever that costs at most so many facts for each task and for each second of its calls.
 REPEATED_PER_TASK, REPEATED_PER_S, REPEATED_AT_FIRST = 4, 1_000, 1_000
@@ -67,6 +69,7 @@ class Recorder:
         self._memory: list[Fact] = []
         self._latest: dict[tuple[int, bytes], int] = {}  # The last position of each kind and name in the memory.
         self._used: list[int] = []
+        self._listings = Counter[bytes]()
         self._sent, self._repeatable = 0, float(REPEATED_AT_FIRST)
         self._named: dict[bytes, list[Fact]] = {}  # By path, the inputs that arguments have named.
         self._drawn: set[str] = set()
@@ -189,7 +192,7 @@ class Recorder:
         for path, fact in self._files.of(uses, monotonic() - self._began_s, is_call=is_call) if uses else ():
             if fact[0] in _INPUTS and path in named:
                 self._named.setdefault(path, []).append(fact)
-            elif fact[0] in facts.OUTPUTS:
+            elif fact[0] in facts.OUTPUTS or (is_call and self._is_growing(fact)):
                 own.append(fact)
             else:
                 self._remember([fact])
@@ -198,6 +201,13 @@ class Recorder:
             with suppress(OSError):
                 self._folder = os.getcwdb()
         return own + [fact for path in named for fact in self._named.get(path, ())]
+
+    def _is_growing(self, fact: Fact) -> bool:
+        """Return whether this is yet another list of a directory's names, as when each call adds a file."""
+        if fact[0] != facts.LISTED or (at := self._latest.get(fact[:2])) is None or self._memory[at] == fact:
+            return False
+        self._listings[fact[1]] += 1
+        return self._listings[fact[1]] > LISTINGS_KEPT
 
     def _without_others(self, found: list[Event]) -> list[Event]:
         """Remember the events that are not about a path, and return the rest."""
