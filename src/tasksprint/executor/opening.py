@@ -16,7 +16,6 @@ from tasksprint.executor.caller_code.requirements import ENVIRONMENT, Requiremen
 from tasksprint.executor.defaults import DefaultGrace, DefaultRequirements, DefaultSeed
 from tasksprint.executor.files.arguments import Lists
 from tasksprint.executor.requests import Requests
-from tasksprint.executor.resume.resumer import Resumer
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
 from tasksprint.executor.runtime.early_start import EarlyStart
 from tasksprint.executor.seeds import ScriptSeeds
@@ -65,7 +64,11 @@ def open_executor(
         seed = secrets.randbits(63)
     check_name(name, address, folder)
     paths: dict[str, Any] = {"lists": Lists.checked(files, outputs), "is_on_this_machine": address is None}
-    resumer = None if resume is None else Resumer(resume, preparation, (initializer, initargs), chosen_seed)
+    resumer = None
+    if resume is not None:
+        from tasksprint.executor.resume.resumer import Resumer
+
+        resumer = Resumer(resume, preparation, (initializer, initargs), chosen_seed)
     if address is None:
         workers = max_workers or available_cores()
         settings = ExecutorSettings(name, seed, workers=workers, grace_s=math.inf, **paths)

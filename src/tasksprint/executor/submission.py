@@ -16,11 +16,11 @@ from tasksprint.executor.map.map_iterator import Chunk
 from tasksprint.executor.options import DEFAULTS, keeps_results, updated
 from tasksprint.executor.pickling.pickles import Arrays
 from tasksprint.executor.requests import Function, Requests, name_of
-from tasksprint.executor.resume.resumer import Resumer, ResumingSubmitter, with_keywords
-from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.worker.integrations import pool_functions
 
 if TYPE_CHECKING:
+    from tasksprint.executor.resume.resumer import Resumer
+    from tasksprint.executor.resume.tickets import Ticket
     from tasksprint.executor.session import Session
 
 SubmitOne = Callable[[tuple[Any, ...]], Future[Any]]  # It takes the arguments of one call.
@@ -73,7 +73,7 @@ class Submission:
             return self.session.open_calls.failed(name_of(function), error)
         if self.resumer is None:
             return self._submit(once, args, kwargs, None)
-        ticket = self.resumer.tickets_for(function, once.name, self.options)(with_keywords(args, kwargs))
+        ticket = self.resumer.tickets_for(function, once.name, self.options)(self.resumer.with_keywords(args, kwargs))
         return self._submit(once, args, kwargs, ticket)
 
     def start_workers(self) -> None:
@@ -97,7 +97,7 @@ class Submission:
                 if self.resumer is None:
                     return items
                 ticket_for = self.resumer.tickets_for(function, once.name, self.options)
-                return ResumingSubmitter(self.resumer, ticket_for, items, on_done)
+                return self.resumer.submitter(ticket_for, items, on_done)
         return CallSubmitter(self.mapped(function, arrays), self.cancel_soon, on_done)
 
     def mapped(

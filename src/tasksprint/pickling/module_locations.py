@@ -10,6 +10,8 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.observer.muting import unobserved
+
 SPAWNED = "__mp_main__"  # The script's name in a spawned child of `multiprocessing`, and while a worker imports it.
 SCRIPT_NAMES = ("__main__", SPAWNED)
 _NEVER_USER_MODULES = frozenset([*SCRIPT_NAMES, "tasksprint", *sys.builtin_module_names])
@@ -94,6 +96,7 @@ def is_user_path(path: str, depth: int) -> bool:
 
 
 @cache
+@unobserved()
 def _has_distributions(folder: str, changed_ns: int) -> bool:
     """Return whether `pip install --target` has filled a directory. `changed_ns` is only part of the cache key."""
     return any(entry.endswith(".dist-info") for entry in os.listdir(folder))

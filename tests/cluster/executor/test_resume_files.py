@@ -93,6 +93,37 @@ def test_an_edit_of_one_input_among_100_arguments_repeats_one_call(local, route)
 
 
 @pytest.mark.slow
+def test_an_argument_names_a_file_by_its_last_part_also_for_a_later_call_that_remembers_it(local):
+    local.script("""
+        load = functools.cache(lambda name: Path("data", name).read_text())
+        def call(name):
+            ran(name)
+            return load(name)
+        with Executor() as ex:
+            print(*ex.map(call, "abca"))
+    """)
+    local.write({f"data/{each}": each for each in "abc"})
+    local.run()
+    local.write({"data/a": "x"})
+    assert local.run()[:2] == ("x b c x", ["a", "a"])
+
+
+@pytest.mark.slow
+def test_removing_the_file_that_has_blocked_one_call_repeats_no_other(local):
+    local.script("""
+        def create(case):
+            ran(case)
+            open(f"{case}.out", "x").close()
+        with Executor() as ex:
+            [ex.submit(create, case).exception() for case in range(3)]
+    """)
+    local.write({"0.out": ""})
+    local.run()
+    os.remove(local / "0.out")
+    assert local.run().ran == ["0"]
+
+
+@pytest.mark.slow
 def test_a_call_depends_on_what_its_worker_remembers(project):
     project.script("""
         @functools.cache
@@ -147,6 +178,9 @@ def test_a_call_runs_again_if_its_output_is_gone_or_has_changed(project):
     assert [project.run().ran for _ in range(2)] == [["2", "4"], []]
     shutil.rmtree(project / "out")
     assert len(project.run().ran) == 6
+    for name in "13":
+        os.remove(project / "out" / name)
+    assert project.run().said == "skipped 4 calls and ran 2 because out/1 or another file is gone"
     assert {each.name: each.read_text() for each in (project / "out").iterdir()} == {it: it for it in "012345"}
 
 

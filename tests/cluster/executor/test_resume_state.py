@@ -26,6 +26,7 @@ PARSED = "import argparse; parser = argparse.ArgumentParser(); parser.add_argume
 CASES = {
     "global": ("RATE = VALUE", "RATE", "the global RATE differs"),
     "function": ("def rate(): return VALUE", "rate()", "the code of rate has changed"),
+    "default": ("def rate(by=VALUE): return by", "rate()", "the default arguments of rate differ"),
     "option": (f"{PARSED}args = parser.parse_args()", "args.a", "the global args.a differs"),
     "command line": ("", "sys.argv[1]", "sys.argv differs"),
     "variable of the script": ("os.environ['RATE'] = 'VALUE'", "os.environ['RATE']", "the variable RATE differs"),
@@ -63,7 +64,7 @@ def test_a_call_runs_again_only_if_something_that_it_reaches_differs(project, ca
         return project.run(value, "same" if case == "command line" else other, **variables)
 
     first = run("1", "a", SSH_CONNECTION="a", WINDOWID="1")
-    assert run("1", "b", SSH_CONNECTION="b", WINDOWID="2") == (first.out, [], "skipped 1 call and ran 0")
+    assert run("1", "b", SSH_CONNECTION="b", GIT_ASKPASS="2") == (first.out, [], "skipped 1 call and ran 0")
     changed = run("2", "b")
     assert changed.said == f"skipped 0 calls and ran 1 because {reason}"
     assert first.out != changed.out == run("2", "b", TASKSPRINT_RECORD="").out
@@ -75,6 +76,25 @@ def test_a_variable_of_the_shell_counts_if_the_call_asks_for_it(local, name):
     local.script(ONE_CALL.format(top="", expression=f"os.getenv({name!r})"))
     runs = [{}, {name: "1"}, {name: "1", "OTHER": "1"}, {name: "2"}]
     assert [local.run(**each)[:2] for each in runs] == [("None", ["call"]), ("1", ["call"]), ("1", []), ("2", ["call"])]
+
+
+@pytest.mark.slow
+def test_a_library_that_looks_around_makes_no_unrelated_variable_count(local):
+    pytest.importorskip("dask")
+    local.script(ONE_CALL.format(top="import dask", expression="dask.config.get('rate', 0), subprocess.call('uname')"))
+    found = [local.run(**each).said.partition("ran ")[2] for each in ({}, {"OTHER": "1"}, {"DASK_RATE": "1"})]
+    assert found == ["", "0", "1 because the variable DASK_RATE differs"]
+
+
+@pytest.mark.slow
+def test_the_data_of_a_package_outside_the_directory_counts_and_a_new_file_beside_a_module_does_not(project):
+    top = "sys.path.append(os.path.abspath('../source')); import tables, beside"
+    project.script(ONE_CALL.format(top=top, expression="tables.rate() + beside.UNIT"))
+    text = "import os\ndef rate(): return open(os.path.dirname(__file__) + '/rate.txt').read()"
+    project.write({"../source/tables/__init__.py": text, "beside.py": "UNIT = '%'"})
+    changes = [{"../source/tables/rate.txt": "1"}, {"plot.png": ""}, {"../source/tables/rate.txt": "2"}]
+    found = [(project.write(each), project.run()[:2])[1] for each in changes]
+    assert found == [("1%", ["call"]), ("1%", []), ("2%", ["call"])]
 
 
 def install(project, name, version, text):

@@ -150,6 +150,11 @@ class Walk:
                 cells.append(cell.cell_contents)
         if is_foreign:
             return code.co_qualname, cells, vars(function).get("__wrapped__")
+        if defaults := [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]:
+            simple = [each for each in defaults if type(each) in (int, float, bool, str)]
+            self.found.parts.setdefault(
+                f"the default arguments of {code.co_qualname} differ", xxh3_128(pickle.dumps(simple, 5)).digest()
+            )
         used = [self._global(namespace, chain) for chain in self.chains(code) if chain[0] in namespace]
         if not _ANY_GLOBAL.isdisjoint(chain[0] for chain in self.chains(code) if chain[0] not in namespace):
             used += self._globals(namespace)
@@ -175,7 +180,9 @@ class Walk:
         except (TypeError, pickle.PicklingError, AttributeError, RuntimeError) as error:
             raise Undecidable(f"it uses the global {name}, which cannot be compared ({error})") from None
         digest, is_defined = self._of_globals[id(value)][0], isinstance(value, FunctionType | type | ModuleType)
-        self.found.parts.setdefault(f"{name} has changed" if is_defined else f"the global {name} differs", digest)
+        self.found.parts.setdefault(
+            f"the definition of {name} has changed" if is_defined else f"the global {name} differs", digest
+        )
         return name, digest
 
     def _imported(self, code: CodeType, package: str) -> Iterator[Any]:

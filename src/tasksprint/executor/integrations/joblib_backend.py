@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from joblib import cpu_count
@@ -27,12 +27,13 @@ from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays, Pickler, WithOwnGlobals
 from tasksprint.executor.pickling.writable_arrays import WritableArrays
 from tasksprint.executor.requests import name_of
-from tasksprint.executor.resume.resumer import Resumer, with_keywords
-from tasksprint.executor.resume.runs import run_on
-from tasksprint.executor.resume.tickets import Ticket
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.worker.integrations import joblib_batch
 from tasksprint.worker.integrations.task_seeds import derive
+
+if TYPE_CHECKING:
+    from tasksprint.executor.resume.resumer import Resumer
+    from tasksprint.executor.resume.tickets import Ticket
 
 # The keywords that configure joblib's built-in process pools. They are not passed on to the Executor.
 POOL_KEYWORDS = {"max_nbytes", "mmap_mode", "temp_folder", "verbose", "idle_worker_timeout", "context"}
@@ -131,8 +132,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         call_options = {name: keywords[name] for name in keywords.keys() & CALL_OPTIONS}
         uses_whole_cluster = keywords.get("address") and n_jobs in (None, -1)
         executor = self._executor(None if uses_whole_cluster else workers)
-        if keywords.get("resume"):  # The Executor may be that of an earlier loop.
-            run_on(keywords["resume"]).follow_cell()
+        if keywords.get("resume") and (resumer := submission_of(executor).resumer) is not None:
+            resumer.follow_cell()  # The Executor may be that of an earlier loop.
         self._workers = executor.options(**call_options)
         self._loops[parallel] = _Loop(self._workers, keywords)
         return max(workers, 2)  # With 1, joblib would run the tasks in this process.
@@ -234,7 +235,7 @@ def _ticket(resumer: Resumer, options: Options, arguments: tuple[Any, ...]) -> T
     """Identify a batch by its tasks alone, and not by its position in the loop."""
     tasks = _tasks(arguments)
     functions = [joblib_batch.run, *(function for function, _, _ in tasks)]
-    ticket = resumer.tickets_for(functions, _name(arguments), options)([with_keywords(*it[1:]) for it in tasks])
+    ticket = resumer.tickets_for(functions, _name(arguments), options)([resumer.with_keywords(*it[1:]) for it in tasks])
     if ticket is not None and len(arguments) > 1:
         ticket.loop = arguments[1], arguments[2]
     return ticket

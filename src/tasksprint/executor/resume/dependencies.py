@@ -61,7 +61,7 @@ class Dependencies:
         and is None on a local cluster. `began_ns` is the time of the first call, if an earlier script has made it.
         """
         self._record, self._process, self._scope, self._is_busy = record, process, scope, is_busy
-        self._here, self._sent = os.fsencode(scope.here), (SETTING, b"files=", sent)
+        self._here, self._sent = os.fsencode(scope.here), sent
         self._began_ns = began_ns or time_ns() - TICK_NS
         self._lock, self._memories = threading.Lock(), dict[int, Memory]()
         self._recorded: dict[int, dict[int, list[Fact]]] = {}  # The memories of this Executor's workers.
@@ -127,7 +127,7 @@ class Dependencies:
         elif kind == LISTED:
             return self._listings.difference(name, self._path(name), Listing(*state), self.outputs)
         elif kind == SETTING:
-            return "" if fact == self._sent else "other files are sent to the workers"
+            return "" if state == self._sent else f"the worker's copy of the directory has lacked {os.fsdecode(name)}"
         else:
             return os.fsdecode(name) if kind == UNKNOWN else self._process.difference(fact, is_dynamic=False)
         return ending and f"{os.fsdecode(name)} {ending}"
@@ -173,7 +173,7 @@ class Dependencies:
         elif kind == LISTED:
             unsent = self._unsent(name, state[0]) if state[1] else []
             yield kind, name, tuple(self._listings.add(name, [*state[0], *unsent], function, self.outputs))
-            yield from [self._sent] if unsent else ()
+            yield from [(SETTING, os.path.normpath(os.path.join(name, min(unsent))), self._sent)] if unsent else ()
         elif kind == APPENDED and (offset := offsets.get(os.fsdecode(name))) is not None:
             yield kind, name, (offset, offset + state[1] - state[0], state[2])
         elif kind in OUTPUTS:
@@ -195,7 +195,7 @@ class Dependencies:
         if stamp is None or (stamp.is_file and stamp.changed_ns >= self._began_ns):
             yield READ, name, None
         else:
-            yield from ((READ, name, facts.state_of(stamp)), self._sent)
+            yield from ((READ, name, facts.state_of(stamp)), (SETTING, name, self._sent))
 
     def _unsent(self, folder: bytes, names: list[bytes]) -> list[bytes]:
         """Return the entries that the script's directory has had all along, and that a copy has lacked."""
@@ -216,4 +216,4 @@ class Dependencies:
         """Return whether the call has written a file of its copy that `outputs=` does not bring back."""
         path = self._scope.absolute(name := fact[1])
         is_unwanted = self._is_in_scope(name) and not is_below_any(path, self._scope.writable)
-        return is_unwanted and self._sent[2] is not None and not os.path.lexists(path)
+        return is_unwanted and self._sent is not None and not os.path.lexists(path)

@@ -18,17 +18,22 @@ from tasksprint.executor.caller_code.imported_code import compiled, read_source
 from tasksprint.observer.events import stamp_of
 from tasksprint.pickling import bytecode
 from tasksprint.pickling.module_locations import location_of
+from tasksprint.trees.scope import BYTECODE
 from tasksprint.worker.packages import distributions
 from tasksprint.worker.packages.distributions import Distribution, normalized
 from tasksprint.worker.uses import facts
 from tasksprint.worker.uses.facts import EVERY, Fact
+from tasksprint.worker.uses.files import DIGESTED_BYTES
 
-# Terminals, editors and desktops give these new values in each window.
+# These differ between terminals, editors, notebooks and desktops, or between their windows.
 OF_WINDOW = (
     "WINDOWID", "*_SESSION", "*_SESSION_*", "SESSION_*", "*_SOCK", "*_SOCKET", "*_PID", "*_TTY", "ALACRITTY_*",
     "DESKTOP_*", "GHOSTTY_*", "GIO_*", "GNOME_*", "ITERM_*", "KITTY_*", "KONSOLE_*", "VSCODE_*", "VTE_*", "WEZTERM_*",
     "WSL_INTEROP", "WT_*", "ZELLIJ*", "JUPYTERHUB_*", "INVOCATION_ID", "JOURNAL_STREAM", "MANAGERPID*", "MOTD_SHOWN",
-    "MEMORY_PRESSURE_*", "SECURITYSESSIONID", "LS_COLORS", "PS1", "PYTEST_CURRENT_TEST",
+    "MEMORY_PRESSURE_*", "SECURITYSESSIONID", "LS_COLORS", "PS1", "PYTEST_CURRENT_TEST", "*_ASKPASS*", "*COLOR",
+    "*COLOR_FORCE", "*PAGER", "*EDITOR", "*_DESKTOP", "*ZDOTDIR", "BROWSER", "*DEBUGPY*", "ELECTRON_*", "GDK_*",
+    "GTK_*", "IDEA_*", "PYCHARM_*", "PYDEVD_*", "INSIDE_EMACS", "NVIM*", "TERM", "TERMINAL_*", "TERMINFO*",
+    "MPLBACKEND",
 )  # fmt: skip
 # These belong to a machine, but decide what a program computes.
 DECISIVE = ("PYTHONPATH", "PYTHONHASHSEED", "LD_LIBRARY_PATH", "LD_PRELOAD")
@@ -50,8 +55,8 @@ class ProcessState:
         """Return a worker's fact with the script's state."""
         kind, name, told = fact
         if kind == facts.MODULE:
-            is_of_call, of_file = told
-            return kind, name, (is_of_call, _of_module(name.decode(), of_file))
+            is_of_call, of_file, is_seen = told
+            return kind, name, (is_of_call, _of_module(name.decode(), of_file, with_data=not is_seen))
         return kind, name, (told, self._state(kind, name, told))
 
     def difference(self, fact: Fact, *, is_dynamic: bool) -> str:
@@ -59,12 +64,13 @@ class ProcessState:
         (kind, name, (told, then)), shown = fact, os.fsdecode(fact[1])
         if kind == facts.MODULE:
             # The key covers what the code names of a module that was imported for it.
-            parts, now = slice(None if told or is_dynamic else 1), _of_module(shown, None)
+            parts = slice(None if told or is_dynamic else 2)
+            now = then and _of_module(shown, None, with_data=then[0] is not None)
             return "" if then and now and then[parts] == now[parts] else f"the module {shown} has changed"
         if then == (now := self._state(kind, name, told)):
             return ""
         if kind == facts.VARIABLE:
-            return f"the variable {min(then.items() ^ now.items())[0] if name == EVERY else shown} differs"
+            return f"the variable {min(then.items() ^ now.items())[0] if name.endswith(EVERY) else shown} differs"
         if kind == facts.PROGRAM:
             return f"the program {os.path.basename(shown)} has changed"
         return f"the package {shown} has changed" if then[0] != now[0] else f"the settings of {shown} differ"
@@ -76,8 +82,9 @@ class ProcessState:
             if name not in self._packages:
                 self._packages[name] = self._of_package(module := name.decode()), self._settings_of(module)
             return self._packages[name]
-        if name == EVERY:
-            return {each: self._of_variable(each) for each in self._variables if self._counts(each)}
+        if name.endswith(EVERY):
+            names = (each for each in self._variables if each.startswith(os.fsdecode(name.removesuffix(EVERY))))
+            return {each: self._of_variable(each) for each in names if self._counts(each)}
         is_asked_for = told and not name.startswith(b"TASKSPRINT_")
         return self._of_variable(os.fsdecode(name)) if is_asked_for or self._counts(os.fsdecode(name)) else None
 
@@ -147,8 +154,11 @@ def _edited_files(package: Distribution) -> Iterator[tuple[str, str]]:
                 yield name, now
 
 
-def _of_module(name: str, of_file: bytes | None) -> Any:
-    """Describe one of the user's modules. Return None if its file lacks the digest that the worker has seen."""
+def _of_module(name: str, of_file: bytes | None, *, with_data: bool) -> Any:
+    """Describe one of the user's modules. Return None if its file lacks the digest that the worker has seen.
+
+    A package from outside the script's directory is sent with its data, whose uses the observer leaves out.
+    """
     place = location_of(name)
     source = None if place is None else read_source(place.file)
     if place is None or source is None or of_file not in (None, xxh3_128_digest(source.text)):
@@ -156,4 +166,14 @@ def _of_module(name: str, of_file: bytes | None) -> Any:
     if (code := compiled(source, place.file)) is None:
         return None
     argv = None if reach.OF_ARGV.isdisjoint(bytecode.names_in(code)) else sys.argv[1:]
-    return syntax_digest.of_effects(source.text), syntax_digest.of_code(code), argv
+    data = [each for folder in place.folders or () for each in _data_in(os.fsencode(folder))] if with_data else None
+    return data, syntax_digest.of_effects(source.text), syntax_digest.of_code(code), argv
+
+
+def _data_in(top: bytes) -> Iterator[tuple[bytes, bytes | int]]:
+    for folder, inner, names in os.walk(top):
+        inner[:] = sorted(each for each in inner if each != BYTECODE.encode() and not each.startswith(b"."))
+        for path in (os.path.join(folder, each) for each in sorted(names) if not each.endswith(b".py")):
+            if (stamp := stamp_of(path)) is not None and stamp.is_file:
+                state = facts.digest_of(path, 0, stamp.size) if stamp.size <= DIGESTED_BYTES else stamp.modified_ns
+                yield os.path.relpath(path, top), state

@@ -4,6 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from tasksprint.basics.units import counted
+from tasksprint.executor.resume.file_states import APPEARED, CHANGED, GONE
 
 FILES_SHOWN = 3
 
@@ -31,7 +32,7 @@ class ResumeReport:
 
     def __str__(self) -> str:
         text = f"resume= skipped {counted(self.skipped, 'call')} and ran {self.ran:,}"
-        for reason, count in self.reasons.most_common(1):
+        for reason, count in _grouped(self.reasons).most_common(1):
             text += f" because {reason}" if count == self.ran else f", {count:,} of them because {reason}"
         if names := sorted(self.appended):
             others = f" and {counted(more, 'other file')}" if (more := len(names[FILES_SHOWN:])) else ""
@@ -39,3 +40,14 @@ class ResumeReport:
         if self.unchecked:
             text += f"; the files of {counted(self.unchecked, 'call')} from TaskSprint 0.7 could not be checked"
         return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def _grouped(reasons: Counter[str]) -> Counter[str]:
+    """Join the reasons that say the same of different files."""
+    found = Counter(reasons)
+    for ending in (CHANGED, GONE, APPEARED):
+        alike = [it for it, _ in reasons.most_common() if it.endswith(ending) and not it.startswith("the ")]
+        if len(alike) > 1:
+            text = f"{alike[0].removesuffix(ending)}or another file {ending}"
+            found[text] = sum(map(found.pop, alike))
+    return found

@@ -147,6 +147,18 @@ class Resumer:
 
     # --- The user's threads ---
 
+    @staticmethod
+    def with_keywords(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Return the arguments of a call as one value. The order of the keywords does not count."""
+        names = sorted(kwargs)
+        return [args, " ".join(names).encode(errors="replace"), *map(kwargs.get, names)] if kwargs else args
+
+    def follow_cell(self) -> None:
+        self._run.follow_cell()
+
+    def submitter(self, ticket_for: TicketFor, rest: ItemSubmitter, on_done: OnDone | None) -> ResumingSubmitter:
+        return ResumingSubmitter(self, ticket_for, rest, on_done)
+
     def on_put(self, handle: Shared, data: Any) -> None:
         self._of_data[handle] = self._described(data)
 
@@ -337,12 +349,6 @@ def _watch_of(session: Session, record: Path) -> tuple[Any, ...]:
     own = [str(record), str(session.job.cluster.result().folder)]
     kernel = "" if session.job.settings.is_on_this_machine else running_kernel()
     return tuple(Watch(tuple(session.directory.scope._replace(marks=())), own, kernel))
-
-
-def with_keywords(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-    """Return the arguments of a call as one value. The order of the keywords does not count."""
-    names = sorted(kwargs)
-    return [args, " ".join(names).encode(errors="replace"), *map(kwargs.get, names)] if kwargs else args
 
 
 def _of_simple(arguments: Any) -> Description | None:

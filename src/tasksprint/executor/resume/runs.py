@@ -78,7 +78,7 @@ def resume_report(directory: str | os.PathLike[str]) -> ResumeReport:
         ValueError: No Executor of this process has used the directory.
     """
     if (run := runs.get(Path(directory).resolve())) is None:
-        raise ValueError(f"this process has not used resume={os.fspath(directory)!r}")
+        raise ValueError(f"this process has not used resume={os.fspath(directory)!r}: ask in the script that does")
     return run.present_report()
 
 

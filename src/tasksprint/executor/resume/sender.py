@@ -56,7 +56,9 @@ class SenderState(ProcessState):
         (kind, name, told), sender, shown = fact, self._sender, os.fsdecode(fact[1])
         if kind == VARIABLE:
             values = sender.variables if told else sender.counted
-            return kind, name, (told, sender.counted if name == EVERY else values.get(shown))
+            if name.endswith(EVERY):
+                return kind, name, (told, {key: it for key, it in values.items() if key.startswith(shown[:-1])})
+            return kind, name, (told, values.get(shown))
         has_digest = kind == MODULE and told[1] is not None  # The file is then compared with what the worker has seen.
         if not has_digest and (kind, name) not in self._untouched:
             self._untouched[kind, name] = self._is_untouched(kind, shown)

@@ -12,6 +12,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from tasksprint.observer.muting import unobserved
+
 _PLAIN_DIRECTORY = re.compile(r"([^-]+)-([0-9][0-9a-z.]*)\.dist-info")
 _MODULE_FILE = re.compile(r"^((?:\w+/)*\w+)\.(?:py|(?:[\w-]+\.)?so),", re.MULTILINE)
 _TOP_PACKAGE = re.compile(r"\n(\w+)/__init__\.py,")
@@ -79,6 +81,7 @@ def normalized(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
+@unobserved()
 def installed(folders: Iterable[str] | None = None) -> dict[str, Distribution]:
     """Return the packages in these directories, by default `sys.path`, by normalized name.
 

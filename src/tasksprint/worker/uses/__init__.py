@@ -6,5 +6,5 @@
 
 A loader with a cache opens its file in one call, and serves all later ones. So a call depends on all that its worker
 has read so far, which is the worker's *memory*. Two kinds of file stay out of it: one that the call has also written,
-and one that an argument names, which counts for every call that has that argument or uses the file.
+and one that an argument names (`named_files`).
 """

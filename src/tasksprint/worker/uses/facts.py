@@ -19,10 +19,11 @@ from tasksprint.observer.events import UNOBSERVED, Stamp
 #     LISTED     a directory                                 its names, and whether they are those of a copy
 #     UNSEEN     what a copy or another machine has lacked, or a program there: the script adds its own state
 #     PROGRAM    a program                                   the script adds the state of the one on its PATH
-#     MODULE     one of the user's                           whether a call has imported it, and its file's digest
+#     MODULE     one of the user's                           whether a call has imported it, its file's digest,
+#                                                            and whether the uses of the files beside it are seen
 #     PACKAGE    any other module, even a missing one        the script adds its version
-#     VARIABLE   a name, or EVERY                            whether the user has asked; the script adds its value
-#     SETTING    something else of the script's process      a digest
+#     VARIABLE   a name, or prefix+EVERY                     whether the user has asked; the script adds its value
+#     SETTING    a path that the script has not sent         what it sends
 #     UNKNOWN    why something may have been missed          None
 READ, WRITTEN, UPDATED, APPENDED, LISTED, UNSEEN, PROGRAM, MODULE, PACKAGE, VARIABLE, SETTING, UNKNOWN = range(12)
 OUTPUTS = WRITTEN, UPDATED, APPENDED

@@ -3,7 +3,7 @@
 import linecache
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import wraps
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
@@ -17,12 +17,16 @@ from tasksprint.worker.uses import facts
 from tasksprint.worker.uses.facts import Fact
 from tasksprint.worker.variables import CALLERS, GO_BETWEENS
 
+# These modules go through all variables, but use only those with a prefix.
+PREFIXES = {"numba.core.config": b"NUMBA_", "dask.config": b"DASK_", "fsspec.config": b"FSSPEC_"}
+
 
 class Lookups:
     """`pending` is true if `take` may have something."""
 
-    def __init__(self) -> None:
-        self.pending = False
+    def __init__(self, is_seen: Callable[[bytes], bool]) -> None:
+        """`is_seen` says whether the uses of a path are reported."""
+        self.pending, self._is_seen = False, is_seen
         self._modules = set(sys.modules)
         self._module_count = len(sys.modules)
         self._missing: set[str] = set()
@@ -30,7 +34,7 @@ class Lookups:
         self._sources: dict[str, bytes] = {}  # The digests of the files that were found for the user's modules.
         self._variables: dict[bytes, bool] = {}  # Whether the user's own code has asked for each.
         self._new_variables: list[bytes] = []
-        self._listed: set[Any] = set()  # The next request for each of these is taken for a part of a copy.
+        self._listed: set[tuple[str, Any]] = set()  # The next such request of a module is a part of its copy.
         self._watch_imports()
         self._watch_variables()
 
@@ -54,7 +58,11 @@ class Lookups:
             if name in sys.modules and may_be_user_module(name):
                 if isinstance(file := _attribute(name, "__file__"), str) and file.endswith(".py"):
                     sources.add(os.fsencode(file))
-                    yield facts.MODULE, name.encode(), (is_call, self._sources.get(file))
+                    yield (
+                        facts.MODULE,
+                        name.encode(),
+                        (is_call, self._sources.get(file), self._is_seen(os.fsencode(file))),
+                    )
             else:
                 yield facts.PACKAGE, (name if may_be_user_module(package) else package).encode(), None
 
@@ -123,15 +131,17 @@ class Lookups:
         def noting_get(environment: Any, name: Any) -> Any:
             key = environment.encodekey(name)
             if not self._variables.get(key) and (asker := _asker(sys._getframe(1))) is not None:
-                is_users = asker in (*SCRIPT_NAMES, *CALLERS) or may_be_user_module(asker)
-                self._on_variable(key, is_users=is_users and name not in self._listed)
-            self._listed.discard(name)
+                if (asker, name) in self._listed:
+                    self._listed.discard((asker, name))
+                else:
+                    self._on_variable(key, is_users=asker in (*SCRIPT_NAMES, *CALLERS) or may_be_user_module(asker))
             return get(environment, name)
 
         def noting_iterate(environment: Any) -> Any:
-            if facts.EVERY not in self._variables and _asker(sys._getframe(1)) is not None:
-                self._on_variable(facts.EVERY, is_users=False)
-            self._listed = set(names := list(iterate(environment)))
+            names = list(iterate(environment))
+            if (asker := _asker(sys._getframe(1))) is not None:
+                self._on_variable(PREFIXES.get(asker, b"") + facts.EVERY, is_users=False)
+                self._listed = {(asker, each) for each in names}
             return iter(names)
 
         kind.__getitem__, kind.__iter__ = noting_get, noting_iterate

@@ -13,10 +13,9 @@ from tasksprint.basics.refusals import refusal
 from tasksprint.observer import events, muting
 from tasksprint.observer.attach import SWITCH, Unavailable, attach
 from tasksprint.observer.events import Event
-from tasksprint.observer.places import Places
+from tasksprint.observer.places import COUNTED, Places
 from tasksprint.sdk import seeding
 from tasksprint.sdk.machine_faults import Unfit
-from tasksprint.trees.paths_in_values import texts_in
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.sharing import running_kernel
 from tasksprint.worker.uses import facts
@@ -24,10 +23,9 @@ from tasksprint.worker.uses.facts import Fact, Report
 from tasksprint.worker.uses.files import FileFacts
 from tasksprint.worker.uses.listed import ListedFiles
 from tasksprint.worker.uses.lookups import Lookups
+from tasksprint.worker.uses.named_files import NamedFiles
 from tasksprint.worker.uses.watch import Watch
 
-PATH_CHARS = 4_096
-ARGUMENT_OBJECTS = 1_000  # So many objects of a call's arguments are searched for the paths that they name.
 LISTINGS_KEPT = 16  # For each directory. Further ones count only for their own calls.
 # A result may be lost or not be recorded, and a gap in a worker's memory makes its later calls run again. So the whole
 # memory is sent once more whenever that costs at most so many facts for each task and for each second of its calls.
@@ -64,19 +62,19 @@ class Recorder:
         self.pause()
         is_elsewhere = bool(watch.kernel) and (locate is not None or watch.kernel != running_kernel())
         self._files = FileFacts(scope, prefix, is_copy=locate is not None, is_elsewhere=is_elsewhere)
-        self._lookups = Lookups()
+        self._lookups = Lookups(lambda path: places.kind_of(path) == COUNTED)
         self._worker = int.from_bytes(os.urandom(7))
         self._memory: list[Fact] = []
         self._latest: dict[tuple[int, bytes], int] = {}  # The last position of each kind and name in the memory.
         self._used: list[int] = []
         self._listings = Counter[bytes]()
         self._sent, self._repeatable = 0, float(REPEATED_AT_FIRST)
-        self._named: dict[bytes, list[Fact]] = {}  # By path, the inputs that arguments have named.
+        self._named = NamedFiles()
         self._drawn: set[str] = set()
         self._adopted: list[Fact] = []  # The facts of the call's earlier attempts, and of its nested calls elsewhere.
         self._held: list[Event] = []  # The events that a checkpoint has taken from the observer.
         self._so_far: bytes | None = None
-        self._began_s, self._folder, self._may_repeat = 0.0, os.getcwdb(), True
+        self._began_s, self._folder, self._may_repeat = 0.0, b"", True
 
     def add_source(self, file: str) -> None:
         self._files.sources.add(os.fsencode(file))
@@ -105,6 +103,7 @@ class Recorder:
     def begin_task(self) -> None:
         self._repeatable += REPEATED_PER_TASK
         self._may_repeat = True
+        self._note_folder()
 
     def begin(self) -> None:
         if (found := self._taken()) or self._lookups.has_news():
@@ -166,7 +165,7 @@ class Recorder:
         self.pause()
         self._files.flush()
         found = self._taken() if self._listed is None else self._listed.take()
-        is_idle = not (found or self._named or self._files.has_open_files or self._lookups.has_news())
+        is_idle = not (found or self._named.facts or self._files.has_open_files or self._lookups.has_news())
         own = [] if is_idle else self._collect(found, arguments, is_call=True)
         if self._adopted:  # What the call has written for its nested calls is none of its inputs.
             written = {self._files.name_of(each.path) for each in found if each.use & events.WRITING}
@@ -185,22 +184,29 @@ class Recorder:
         if self._lookups.has_news():
             self._remember(self._lookups.take(self._files.sources, is_call=is_call))
         has_uses = bool(of_paths) or (is_call and self._files.has_open_files)
-        named = self._paths_in(arguments) if arguments and self._listed is None and (has_uses or self._named) else ()
+        named = self._named
+        may_name = arguments and self._listed is None and (has_uses or named.facts)
+        texts = named.texts_in(arguments, self._folder) if may_name else set()
         uses = self._files.uses_in(of_paths) if has_uses else {}
-        for path in uses.keys() & self._named.keys() if uses else ():
-            del self._named[path]
+        for path in uses if named.facts else ():
+            named.facts.pop(path, None)
         for path, fact in self._files.of(uses, monotonic() - self._began_s, is_call=is_call) if uses else ():
-            if fact[0] in _INPUTS and path in named:
-                self._named.setdefault(path, []).append(fact)
-            elif fact[0] in facts.OUTPUTS or (is_call and self._is_growing(fact)):
+            if fact[0] in _INPUTS and named.add(path, fact, texts):
+                continue
+            # A path that the call has only failed to create tells it nothing to remember.
+            is_own = is_call and (not uses[path].flags & ~events.WRITING or self._is_growing(fact))
+            if fact[0] in facts.OUTPUTS or is_own:
                 own.append(fact)
             else:
                 self._remember([fact])
                 self._used += [self._latest[fact[:2]]] if fact[0] in _INPUTS else []
         if uses:
-            with suppress(OSError):
-                self._folder = os.getcwdb()
-        return own + [fact for path in named for fact in self._named.get(path, ())]
+            self._note_folder()
+        return own + named.of(texts)
+
+    def _note_folder(self) -> None:
+        with suppress(OSError):
+            self._folder = os.getcwdb()
 
     def _is_growing(self, fact: Fact) -> bool:
         """Return whether this is yet another list of a directory's names, as when each call adds a file."""
@@ -223,7 +229,3 @@ class Recorder:
             if (at := self._latest.get(fact[:2])) is None or self._memory[at] != fact:
                 self._latest[fact[:2]] = len(self._memory)
                 self._memory.append(fact)
-
-    def _paths_in(self, arguments: Any) -> set[bytes]:
-        texts = (text for text, _ in texts_in([arguments], ARGUMENT_OBJECTS) if 0 < len(text) < PATH_CHARS)
-        return {os.path.normpath(os.path.join(self._folder, each.encode(errors="surrogatepass"))) for each in texts}
