@@ -29,8 +29,9 @@ def run(batch: Any, seed: int | None = None, first: int = 0) -> list[Any]:
     if NAME not in BACKENDS:
         register_parallel_backend(NAME, InPlaceBackend)
     leaks.watch.has_run_batch = True
-    batch.items = _separated(batch.items, seed, first)
+    batch.items = _separated(tasks := batch.items, seed, first)
     results: list[Any] = batch()
+    batch.items = tasks  # `resume=` looks for paths among the arguments.
     return results
 
 
