@@ -12,8 +12,8 @@ SYSTEM = (
 )  # fmt: skip
 DATA_IN_SYSTEM = ("/dev/shm", "/run/media")
 _PACKAGES = re.compile(rb"/(?:site|dist)-packages(?:/|$)")
-# Bytecode, and the semaphores and shared memory of `multiprocessing`.
-_TRANSIENT = re.compile(rb"/__pycache__(?:/|$)|^/dev/shm/(?:sem\.|psm_|pym-)")
+# Bytecode, and the semaphores and heaps of `multiprocessing`.
+_TRANSIENT = re.compile(rb"/__pycache__(?:/|$)|^/dev/shm/(?:sem\.|pym-)")
 _OF_SQLITE = (b"-journal", b"-shm")  # A database has these beside it only while it is in use.
 
 

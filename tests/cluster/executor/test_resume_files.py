@@ -185,6 +185,20 @@ def test_a_call_runs_again_if_its_output_is_gone_or_has_changed(project):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "made", ["__import__('tempfile').mkstemp()[1]", "'/dev/shm/' + SharedMemory(create=True, size=1, track=False).name"]
+)
+def test_a_temporary_file_whose_name_a_call_returns_is_an_output(local, made):
+    local.script(f"""
+        from multiprocessing.shared_memory import SharedMemory
+        with Executor() as ex:
+            os.remove(ex.submit(lambda: {made}).result())
+    """)
+    local.run()
+    assert local.run().said.endswith("is gone")
+
+
+@pytest.mark.slow
 def test_an_output_that_other_arguments_have_overwritten_is_written_again(project):
     project.script("with Executor() as ex: ex.submit(Path('out').write_text, sys.argv[1]).result()")
     assert [(project.run(each), (project / "out").read_text())[1] for each in "aba"] == list("aba")
@@ -239,6 +253,22 @@ def test_a_log_that_stays_open_counts_for_each_call_that_writes_to_it(local):
     assert local.run().said == "skipped 4 calls and ran 0"
     local.write({"log": "0\n1\n"})
     assert (local.run().said[:25], (local / "log").read_text()) == ("skipped 2 calls and ran 2", "0\n1\n2\n3\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("target", ["OUT", "kept()"])
+def test_writes_through_a_map_that_stays_open_count_for_each_call(local, target):
+    local.script(f"""
+        import numpy
+        OUT = numpy.memmap("out", "u1", "w+", shape=6)
+        kept = functools.cache(lambda: numpy.memmap("out", "u1", "r+"))
+        def fill(at):
+            {target}[at] = 1
+        with Executor() as ex:
+            list(ex.map(fill, range(6)))
+        print(OUT.sum())
+    """)
+    assert [local.run().out for _ in range(3)] == ["6"] * 3
 
 
 @pytest.mark.slow

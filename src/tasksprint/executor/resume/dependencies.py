@@ -20,10 +20,20 @@ from tasksprint.executor.resume.record import Record
 from tasksprint.observer.events import stamp_of
 from tasksprint.trees.scope import BYTECODE, Scope, is_below_any
 from tasksprint.worker.uses import facts
-from tasksprint.worker.uses.facts import APPENDED, LISTED, OUTPUTS, READ, SETTING, UNKNOWN, UNSEEN, Fact, Report
+from tasksprint.worker.uses.facts import (
+    APPENDED,
+    LISTED,
+    OUTPUTS,
+    READ,
+    SETTING,
+    TICK_NS,
+    UNKNOWN,
+    UNSEEN,
+    Fact,
+    Report,
+)
 
 INCOMPLETE = "the record lacks a part of what the worker had read"
-TICK_NS = 10**7  # A file's times can be so far behind the clock.
 
 
 class Uses(NamedTuple):

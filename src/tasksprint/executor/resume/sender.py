@@ -12,13 +12,12 @@ from collections.abc import Iterator, Mapping
 from time import time_ns
 from typing import Any, NamedTuple
 
-from tasksprint.executor.resume.dependencies import TICK_NS
 from tasksprint.executor.resume.process_state import ProcessState
 from tasksprint.observer.events import stamp_of
 from tasksprint.pickling.module_locations import Location, location_of
 from tasksprint.trees.scope import BYTECODE
 from tasksprint.worker.packages import distributions
-from tasksprint.worker.uses.facts import EVERY, MODULE, PROGRAM, UNKNOWN, VARIABLE, Fact
+from tasksprint.worker.uses.facts import EVERY, MODULE, PROGRAM, TICK_NS, UNKNOWN, VARIABLE, Fact
 
 
 class Sender(NamedTuple):

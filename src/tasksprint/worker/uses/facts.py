@@ -28,6 +28,7 @@ from tasksprint.observer.events import UNOBSERVED, Stamp
 READ, WRITTEN, UPDATED, APPENDED, LISTED, UNSEEN, PROGRAM, MODULE, PACKAGE, VARIABLE, SETTING, UNKNOWN = range(12)
 OUTPUTS = WRITTEN, UPDATED, APPENDED
 EVERY = b"="
+TICK_NS = 10**7  # A file's times can be so far behind the clock.
 type Fact = tuple[int, bytes, Any]
 
 _MARK = b"\0uses"  # A pickle ends with a period.

@@ -10,13 +10,14 @@ import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
+from time import time_ns
 
 from tasksprint.limits import KIB, MIB
 from tasksprint.observer import events
 from tasksprint.observer.events import Event, Stamp, own_stamp_of
 from tasksprint.trees.scope import Scope, is_below_any, parents
 from tasksprint.worker.uses import facts
-from tasksprint.worker.uses.facts import Fact
+from tasksprint.worker.uses.facts import TICK_NS, Fact
 
 # A file gets a digest up to the first size, or if reading it takes a small share of the call's time. One that is only
 # tested, or that every call may update, gets one up to the other two sizes.
@@ -45,6 +46,7 @@ class FileFacts:
         self._ancestors = {os.fsencode(each) for top in tops for each in (top, *parents(top))}
         self._kept: dict[bytes, tuple[int, Stamp]] = {}  # The files that are still open for writing, with their uses.
         self._buffers: list[weakref.ref[io.IOBase]] = []  # Python's objects for those.
+        self._mapped: set[int] = set()  # The inodes of those that are also in a writable memory map.
         self.sources: set[bytes] = set()  # The files of the script, and of the modules that this process has imported.
 
     @property
@@ -78,7 +80,7 @@ class FileFacts:
             now = own_stamp_of(path) if is_writing else use.before
             if is_writing and now is not None and now.is_file:
                 written[path] = events.APPENDED if use.flags & events.APPENDED else events.UPDATED, now
-            if is_writing and not _is_same(use.before, now):
+            if is_writing and (not _is_same(use.before, now) or (is_call and self._hides_writes(path, took_s))):
                 found = self._of_output(path, use, now, most_bytes) if is_call else ()
             elif is_writing and (now is None or not use.flags & (events.READ | events.TESTED | _CREATING)):
                 found = ()  # It is a temporary file, or a log that has got no line.
@@ -87,6 +89,12 @@ class FileFacts:
             yield from ((path, each) for each in found if self._counts(path))
         if is_end:
             self._keep(written)
+
+    def _hides_writes(self, path: bytes, took_s: float) -> bool:
+        """Return whether a call may have written to an open file without changing its stamp."""
+        if path not in self._kept or (kept := self._kept[path])[0] != events.UPDATED:
+            return False
+        return kept[1].inode in self._mapped or time_ns() - kept[1].changed_ns < took_s * 1e9 + TICK_NS
 
     def name_of(self, path: bytes) -> bytes:
         path = self._in_script(path)
@@ -162,7 +170,9 @@ class FileFacts:
                 inodes.add(os.fstat(int(each)).st_ino)
         kept = {path: each for path, each in written.items() if each[1].inode in inodes}
         if kept.keys() - self._kept.keys():
-            self._buffers = list(map(weakref.ref, _plain_writers({stamp.inode for _, stamp in kept.values()})))
+            self._mapped = _in_writable_maps()
+            unmapped = {stamp.inode for _, stamp in kept.values()} - self._mapped
+            self._buffers = list(map(weakref.ref, _plain_writers(unmapped))) if unmapped else []
         self._kept = kept
 
 
@@ -179,6 +189,13 @@ def _digest(path: bytes, stamp: Stamp) -> bytes:
 
 
 _kept_digest = lru_cache(DIGESTS_KEPT)(_digest)
+
+
+def _in_writable_maps() -> set[int]:
+    """See proc_pid_maps(5)."""
+    with suppress(OSError), open("/proc/self/maps", "rb") as maps:
+        return {int(line.split()[4]) for line in maps if b" rw-s " in line}
+    return set()
 
 
 def _plain_writers(inodes: set[int]) -> Iterator[io.IOBase]:
