@@ -30,15 +30,16 @@ def test_the_numbers_are_those_of_the_kernels_headers(machine):
     ("path", "kind"),
     [
         ("/usr/share/zoneinfo/UTC", places.LEFT_OUT),
-        ("/usr/src/app/data.csv", places.COUNTED),
-        ("/usr/src/app/done/calls.db", places.LEFT_OUT),
-        ("/usr/src/app/.venv/lib/python3.14/site-packages/toy/table.csv", places.OF_PACKAGES),
-        ("/usr/src/app/__pycache__/model.pyc", places.LEFT_OUT),
-        ("/usr/src/app/lab-journal", places.COUNTED),
-        ("/users/data.csv", places.COUNTED),
+        ("/etc/app/data.csv", places.COUNTED),
+        ("/etc/app/done/calls.db", places.LEFT_OUT),
+        ("/etc/app/.venv/lib/python3.14/site-packages/toy/table.csv", places.OF_PACKAGES),
+        ("/etc/app/__pycache__/model.pyc", places.LEFT_OUT),
+        ("/etc/app/lab-journal", places.COUNTED),
+        ("/usr/src/data/table.csv", places.COUNTED),
+        ("/etcetera/data.csv", places.COUNTED),
         ("/dev/shm/data.npy", places.COUNTED),
         (f"{sys.base_prefix}/lib/libpython.so", places.LEFT_OUT),
     ],
 )
 def test_the_innermost_directory_decides_whether_a_path_counts(path, kind):
-    assert places.Places(["/usr/src/app"], ["/usr/src/app/done"]).kind_of(path.encode()) == kind
+    assert places.Places(["/etc/app"], ["/etc/app/done"]).kind_of(path.encode()) == kind

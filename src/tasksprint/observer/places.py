@@ -6,11 +6,13 @@ import sys
 from collections.abc import Iterable
 
 COUNTED, LEFT_OUT, OF_PACKAGES = range(3)
+_OF_SOFTWARE = ("bin", "etc", "lib", "lib32", "lib64", "libexec", "libx32", "sbin", "include", "share")
 SYSTEM = (
-    "/bin", "/dev", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/proc", "/run", "/sbin", "/snap",
-    "/sys", "/usr", "/var/cache", "/var/db", "/var/run",
+    *(f"{top}/{each}" for top in ("/usr", "/usr/local") for each in _OF_SOFTWARE), "/bin", "/dev", "/etc", "/lib",
+    "/lib32", "/lib64", "/libx32", "/nix/store", "/proc", "/run", "/sbin", "/snap", "/sys", "/var/cache", "/var/db",
+    "/var/run",
 )  # fmt: skip
-DATA_IN_SYSTEM = ("/dev/shm", "/run/media")
+DATA_IN_SYSTEM = ("/dev/shm", "/run/media", "/run/secrets", f"/run/user/{os.getuid()}/gvfs")
 _PACKAGES = re.compile(rb"/(?:site|dist)-packages(?:/|$)")
 # Bytecode, and the semaphores and heaps of `multiprocessing`.
 _TRANSIENT = re.compile(rb"/__pycache__(?:/|$)|^/dev/shm/(?:sem\.|pym-)")
@@ -18,12 +20,14 @@ _OF_SQLITE = (b"-journal", b"-shm")  # A database has these beside it only while
 
 
 class Places:
-    """The innermost of the listed directories decides, so a project may lie in `/usr/src`, and have a `.venv`."""
+    """The innermost of the listed directories decides, so a project may lie in `/etc`, and have a `.venv`."""
 
     def __init__(self, counted: Iterable[str], left_out: Iterable[str]) -> None:
         of_python = sys.prefix, sys.base_prefix, os.path.dirname(os.__file__)
         home, ours = os.path.expanduser("~"), os.path.dirname(os.path.dirname(__file__))
-        others = [each for each in (*SYSTEM, *of_python, ours, *left_out) if each not in ("/", home)]
+        others = [
+            each for each in (*SYSTEM, *of_python, ours, *left_out) if each not in ("/", "/usr", "/usr/local", home)
+        ]
         self._kinds = kinds = dict.fromkeys(_spellings(others), LEFT_OUT)
         kinds |= dict.fromkeys(_spellings([*DATA_IN_SYSTEM, *counted]), COUNTED)
         self._innermost = re.compile(b"(?:%b)(?=/|$)" % b"|".join(map(re.escape, sorted(kinds, key=len, reverse=True))))

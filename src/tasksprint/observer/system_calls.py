@@ -95,6 +95,7 @@ CALLS = {
     "chmod": SystemCall(90, NONE, _plain(UPDATED)),
     "fchmodat": SystemCall(268, 53, _at(UPDATED)),
     "fchmodat2": SystemCall(452, 452, _at(UPDATED)),
+    "utimensat": SystemCall(280, 88, _at(UPDATED)),
     "ptrace": SystemCall(101, 117, (Operand(NONE, NONE, HINDERED),)),
 }
 IO_URING_SETUP = 425

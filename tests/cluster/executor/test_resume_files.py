@@ -199,6 +199,15 @@ def test_a_temporary_file_whose_name_a_call_returns_is_an_output(local, made):
 
 
 @pytest.mark.slow
+def test_a_file_that_a_call_only_touches_is_an_output(local):
+    local.script(ONE_CALL.format("Path('marker').touch()"))
+    local.write({"marker": ""})
+    local.run()
+    os.remove(local / "marker")
+    assert (local.run().ran, (local / "marker").exists()) == (["call"], True)
+
+
+@pytest.mark.slow
 def test_an_output_that_other_arguments_have_overwritten_is_written_again(project):
     project.script("with Executor() as ex: ex.submit(Path('out').write_text, sys.argv[1]).result()")
     assert [(project.run(each), (project / "out").read_text())[1] for each in "aba"] == list("aba")

@@ -113,11 +113,12 @@ class FileFacts:
         return is_below_any(os.fsdecode(self._in_script(path)), self._scope.roots)
 
     def _counts(self, path: bytes) -> bool:
-        """The settings, caches and temporary files of another machine are like its system's files."""
+        """The settings, caches, temporary files and libraries of another machine are like its system's files."""
         if not self._is_elsewhere or self._is_in_scope(path):
             return True
         is_hidden = os.fsdecode(path).startswith(os.path.expanduser("~/."))
-        return not (is_hidden or is_below_any(os.fsdecode(path), [tempfile.gettempdir()]))
+        is_library = path.endswith(b".so") or b".so." in os.path.basename(path)
+        return not (is_hidden or is_library or is_below_any(os.fsdecode(path), [tempfile.gettempdir(), "/usr/local"]))
 
     def _of_input(self, path: bytes, use: Use, most_bytes: int, *, is_call: bool) -> Iterator[Fact]:
         stamp, name, is_copied = use.before, self.name_of(path), self._is_copied(path)
