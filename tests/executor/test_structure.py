@@ -13,6 +13,7 @@ ATTRIBUTES_MAX = 20
 # The private members of other libraries: sys, namedtuple, the standard executors, cloudpickle, joblib and zipfile.
 FOREIGN = {
     "_compresslevel",
+    "_asdict",
     "_replace",
     "_style",
     "_broken",

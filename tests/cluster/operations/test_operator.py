@@ -247,7 +247,10 @@ def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
         return done.stdout + done.stderr
 
     gate = cluster.folder / "keyed-gate"
-    as_owner("submit", "keyed.py", f"gate={gate}", "--env", "KEY=top=secret", "--name", "keyed", "--detach")
+    # A guest's sandbox hides the gate, so a job of the cluster's owner takes the only slot until that exists.
+    cluster.command("submit", "plan.py", f"gate={gate}", "--name", "before", "--detach")
+    wait_until(lambda: "is running on" in cluster.command("why", "before"))
+    as_owner("submit", "keyed.py", "--env", "KEY=top=secret", "--name", "keyed", "--detach")
     job = json.loads(as_owner("status", "keyed", "--json"))["job"]
     assert job["node"][:2] == job["scheduler"][:2] == ["env", "KEY=top=secret"]
 

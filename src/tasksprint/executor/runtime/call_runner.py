@@ -96,7 +96,6 @@ class CallRunner:
         # With `resume=`, it returns whether a new call waits for the task of an earlier script instead of being sent.
         self.takes_over: Callable[[Call[Any]], bool] = lambda _: False
         self._waiting: set[Call[Any]] = set()  # Those calls.
-        self._holders: dict[int, Callable[[End], None]] = {}  # What gets the end of a task in place of `conclude`.
 
     # --- Starting and killing ---
 
@@ -209,9 +208,7 @@ class CallRunner:
     def adopt(self, call: Call[Any], holder: Callable[[End], None] | None) -> None:
         """Resolve a call whose task an earlier process has started. With a holder, that is left to `conclude`."""
         self.by_task[call.task] = call
-        if holder is not None:
-            self._holders[call.task] = holder
-        self._job.adopt(call.task, self._on_task_end)
+        self._job.adopt(call.task, partial(self._on_task_end, holder=holder))
 
     async def pickled_value(self, end: End) -> bytes | memoryview | None:
         """Return the pickle of the value that a task has returned, or None if it has none that can be fetched."""
@@ -260,12 +257,12 @@ class CallRunner:
 
     # --- Tasks that have ended ---
 
-    def _on_task_end(self, end: End) -> None:
+    def _on_task_end(self, end: End, holder: Callable[[End], None] | None = None) -> None:
         call = self.by_task.pop(end.task)
         self.nested.on_end(end.task)
         self.leases.on_logged_end(call, end)
         self._observe(call, end)
-        if (holder := self._holders.pop(end.task, None)) is not None:
+        if holder is not None:
             holder(end)
         elif call in self._open.calls:
             self.conclude(call, end)
