@@ -31,6 +31,17 @@ def test_hidden_entries_at_the_top_environments_and_caches_stay_behind(new_scrip
     assert sent(new_script([])) == []
 
 
+@pytest.mark.parametrize("files", [None, [], ["a"], [".", ".env", "venv"], ["../outside"]])
+def test_one_path_is_known_to_be_sent_without_a_walk(new_script, monkeypatch, files):
+    write(".", dict.fromkeys([*(names := ["data.csv", "a/.hidden", *STAYING]), "../outside/b"], "x"))
+    expected = sent(script := new_script(files))
+    monkeypatch.setattr(survey.Survey, "walk", None)
+    asked = [it for it in sorted(names) if survey.is_sent(script.scope, lambda _: False, os.path.abspath(it))]
+    assert asked == [it for it in expected if it in names]
+    if files == ["../outside"]:
+        assert survey.is_sent(script.scope, lambda _: False, os.path.abspath("outside/b"))
+
+
 def test_credentials_stay_behind_at_every_depth_unless_they_are_named(new_script):
     secret = ["a/.env", "a/.env.local", "a/b/.git/config", "a/.ssh/id_ed25519", "a/.config/gcloud/key", "a/.aws/config"]
     others = ["a/.config/tool", "a/.env.example", "a/.gitignore", "a/data.zarr/.zarray"]

@@ -185,16 +185,17 @@ class Survey:
             return Entry(LINK, target=os.fsencode(os.readlink(path)))
         if rule not in (SENT, NAMED):
             return None
-        if self._is_included(real):
+        if self.is_included(real):
             parent = parent_of(path)
             keeps_text = is_link and os.path.realpath(parent) == parent
-            keeps_text = keeps_text and self._is_included(os.path.normpath(os.path.join(parent, os.readlink(path))))
+            keeps_text = keeps_text and self.is_included(os.path.normpath(os.path.join(parent, os.readlink(path))))
             return Entry(LINK, target=os.fsencode(os.readlink(path) if keeps_text else real))
         if is_link and any(is_below(os.path.realpath(each), real) for each in parents(path)):
             return Entry(DIRECTORY, 0o755, unsent=entries.CYCLE)
         return None
 
-    def _is_included(self, path: str) -> bool:
+    def is_included(self, path: str) -> bool:
+        """Return whether the rules let a version have an entry for this path."""
         rule = self._named["/"]
         for each in [*reversed([*parents(path)]), path][1:]:
             if not (rule := self._rule(each, rule)) or (rule != ABOVE and each != path and self._stays(each)):
@@ -267,6 +268,16 @@ class Survey:
         self._rules.pop(path, None)
         self._inside.pop(path, None)
         self._full.discard(path)
+
+
+def is_sent(scope: Scope, is_own: Callable[[str], bool], path: str) -> bool:
+    """Return whether a version has an entry for an absolute path, if that exists. Nothing is walked or watched.
+
+    The limits on the size are not considered. An output outside `files=` has an entry, though without its contents.
+    """
+    survey = Survey(scope, is_own, limit=_check_listed)
+    aliased = (target + path[len(alias) :] for alias, target in scope.aliases.items() if is_below(path, alias))
+    return any(map(survey.is_included, (path, *aliased)))
 
 
 def _check_default(files: int, size: int) -> None:
