@@ -21,11 +21,11 @@ from msgspec.structs import replace
 
 from tasksprint.trees import comparison, databases, scripts_paths, watcher
 from tasksprint.trees.comparison import Comparison
-from tasksprint.trees.entries import APPEND, WRITE, Change, Edit, after, contents_of
+from tasksprint.trees.entries import APPEND, FILE, WRITE, Change, Edit, after, contents_of
 from tasksprint.trees.guard import Unavailable
 from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
-from tasksprint.trees.private_copy import Tree
+from tasksprint.trees.private_copy import Tree, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.site import Site
@@ -135,7 +135,7 @@ class CallDirectory:
 
     def begin(self) -> None:
         """What imports and the initializer have written travels with the next call's change, but stays afterwards."""
-        if self.is_touched():
+        if self._has_events():
             with self._unguarded():
                 self._own.add_setup(self._compare(), self._tree)
 
@@ -258,6 +258,9 @@ class CallDirectory:
             self._own.add_step(step, entries)
             copy.assume(entries)
             copy.watch(entries)
+            for path in (it for it, entry in entries.items() if entry is not None and entry.kind == FILE):
+                if (about := lstat(copy.prefix + path)) is not None:
+                    copy.refresh_maps(path, found.open_files.maps(about), found.open_files)
             self._tree, self._shown = Tree(tree.layers, tree.top | entries, tree.packs), None
             others = [each for each in found.found.values() if each.path not in entries]
             copy.foreign |= {each.path for each in others if not (each.seen or copy.is_writable(each.path))}
@@ -272,7 +275,7 @@ class CallDirectory:
 
     def _hold(self) -> Comparison:
         found = self._last or self._compare()
-        if self._own.hold(found):
+        if self._own.hold(found, self._tree):
             self._shown = None
         return found
 
@@ -289,12 +292,17 @@ class CallDirectory:
 
     def is_touched(self) -> bool:
         """Return whether the call may have changed something. This takes a microsecond."""
+        return bool(self._own.mapped) or self._has_events()
+
+    def _has_events(self) -> bool:
         return bool(self._copy.watcher.has_events() or self._events or self.guard.has_notes or not self._is_complete)
 
     def _compare(self) -> Comparison:
         self._is_complete &= self._copy.watcher.take(self._events)
         for path in self._own.held:  # Another thread may have written while the worker has discarded its own events.
             self._events.setdefault(path, 0)
+        for path in self._own.mapped:
+            self._events[path] |= comparison.MAPPED
         since_ns = None if self._is_complete else self._since_ns
         self._last, self._edits = None, []
         return Comparison(self._copy, self._events, self.guard.notes(), since_ns)

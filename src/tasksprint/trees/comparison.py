@@ -33,9 +33,11 @@ from tasksprint.trees.watcher import Events
 # What a call is known to have done to a path. READ and LOOKED count only before it has written there.
 READ, LOOKED, APPENDED, REWRITTEN, UPDATED = (1 << bit for bit in range(5))
 WRITTEN = APPENDED | REWRITTEN | UPDATED
-# A larger file that has only been opened for writing, as a database is by its readers, is judged by its time.
+# A larger file that has only been opened for writing, as a database is by its readers, is judged by its time,
+# unless a write through a memory map can leave that as it is.
 ALWAYS_HASHED_BYTES = 4 * MIB
-_UNSURE = watcher.MODIFY | watcher.REPLACED
+MAPPED = 1 << 40  # This kind of event is no bit of Linux. It says that the file has been in a writable map.
+_UNSURE = watcher.MODIFY | watcher.REPLACED | MAPPED
 
 
 class Difference(NamedTuple):
@@ -69,6 +71,7 @@ class Comparison:
         self.open_files = OpenFiles()
         self.found: dict[str, Difference] = {}
         self.held: dict[str, list[int]] = {}  # The files that the process has open for writing, with the descriptors.
+        self.mapped: set[str] = set()  # Those that it can write to through a memory map.
         self.misused: list[str] = []  # The paths that are not sent, and that the call has read.
         self._done: set[str] = set()
         if since_ns is not None:
@@ -138,6 +141,11 @@ class Comparison:
     def _compare_file(self, path: str, seen: Entry | None, about: os.stat_result, kinds: int) -> None:
         left = Entry(FILE, stat.S_IMODE(about.st_mode), about.st_mtime_ns, about.st_size)
         notes, is_file = self._notes.get(path, 0), seen is not None and seen.kind == FILE
+        is_closed_log = notes & WRITTEN == APPENDED and kinds & (watcher.CLOSE_WRITE | MAPPED) == watcher.CLOSE_WRITE
+        may_be_mapped = (kinds or notes or not is_file) and not is_closed_log
+        if may_be_mapped and any(each.is_writable for each in self.open_files.maps(about)):
+            self.mapped.add(path)
+            kinds |= MAPPED
         if seen is not None and is_file and self._is_untouched(seen, about, kinds, notes):
             if seen.unsent and kinds & watcher.READ:
                 self.misused.append(path)
@@ -149,6 +157,10 @@ class Comparison:
         keeps_inode = is_file and not kinds & watcher.REPLACED
         with self._opened(path, about) as descriptor:
             how = self._how(seen, left, descriptor, notes, keeps_inode=keeps_inode)
+            is_by_map = keeps_inode and how == WRITE and not kinds & (watcher.MODIFY | watcher.ATTRIB)
+            if is_by_map and seen is not None and left.time_ns == seen.time_ns and self._copy.watcher.is_exact:
+                os.utime(descriptor)  # Whatever compares times, such as make, would miss the change.
+                left = replace(left, time_ns=os.fstat(descriptor).st_mtime_ns)
             is_placeholder = left.size > 3 and PLACEHOLDER.startswith(os.pread(descriptor, len(PLACEHOLDER), 0))
         is_misread = seen and seen.unsent and kinds & (watcher.READ if is_placeholder else watcher.READ_FIRST)
         if is_misread or (is_placeholder and (how == WRITE or (how == METADATA and kinds & watcher.MODIFY))):
@@ -162,9 +174,10 @@ class Comparison:
         stamp = about.st_size, about.st_mtime_ns, stat.S_IMODE(about.st_mode)
         if stamp != (seen.size, seen.time_ns, self._copy.mode_of(seen)) or kinds & _UNSURE:
             return False
-        if self._since_ns is not None:
-            return about.st_ctime_ns < self._since_ns
-        return not (kinds & watcher.CLOSE_WRITE or notes & WRITTEN) or seen.size > ALWAYS_HASHED_BYTES
+        if self._since_ns is not None and about.st_ctime_ns >= self._since_ns:
+            return False
+        was_opened = kinds & watcher.CLOSE_WRITE or notes & WRITTEN
+        return not was_opened or (seen.size > ALWAYS_HASHED_BYTES and self._copy.times_show_maps)
 
     def _how(self, seen: Entry | None, left: Entry, descriptor: int, notes: int, *, keeps_inode: bool) -> int:
         if notes & REWRITTEN or (seen is not None and seen.kind != FILE):

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 
+from tasksprint.trees.memory_maps import Region, shared_regions
+
 
 class OpenFiles:
-    """Lists the descriptors when it is first asked, so make a new one for each step."""
+    """Lists the descriptors and the maps when it is first asked, so make a new one for each step."""
 
     @cached_property
     def _by_inode(self) -> dict[tuple[int, int], list[int]]:
@@ -23,6 +25,19 @@ class OpenFiles:
                 if stat.S_ISREG(about.st_mode):
                     found.setdefault((about.st_dev, about.st_ino), []).append(descriptor)
         return found
+
+    @cached_property
+    def _maps(self) -> dict[tuple[int, int], list[Region]]:
+        found: dict[tuple[int, int], list[Region]] = {}
+        for path, region in shared_regions():
+            with suppress(OSError):  # An overlay may list another inode than `stat` reports.
+                about = os.stat(path)
+                found.setdefault((about.st_dev, about.st_ino), []).append(region)
+        return found
+
+    def maps(self, about: os.stat_result) -> list[Region]:
+        """Return the shared memory maps of a file, which need no descriptor."""
+        return self._maps.get((about.st_dev, about.st_ino), [])
 
     def flags(self, about: os.stat_result) -> dict[int, int]:
         """Return the descriptors of a file, each with the flags of its `open`."""

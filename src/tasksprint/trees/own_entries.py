@@ -4,7 +4,7 @@ There are three kinds: what its imports and its initializer have written, the fi
 actor has done in steps whose changes no version has yet.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -29,6 +29,7 @@ class OwnEntries:
         self._entries: dict[str, _Own] = {}
         self.packs: list[Pack] = []
         self.held: set[str] = set()  # The files that the process has open for writing.
+        self.mapped: set[str] = set()  # Those that it can write to through a memory map.
         self.setup: dict[str, Difference] = {}  # What it has written before the running call.
 
     @property
@@ -51,6 +52,10 @@ class OwnEntries:
     def add_setup(self, found: Comparison, tree: Tree) -> None:
         """Store what has been written outside any call. An appended line must arrive once, so it does not stay."""
         new = [each for each in found.found.values() if each.how != APPEND and self.setup.get(each.path) != each]
+        self._store(new, found, tree)
+        self.setup |= {each.path: each for each in new}
+
+    def _store(self, new: Sequence[Difference], found: Comparison, tree: Tree) -> None:
         if not new:
             return
         path = f"{self._folder}/own-{len(self.packs)}"
@@ -60,7 +65,6 @@ class OwnEntries:
             writer.finish()
         self.packs.append(Pack(path))
         for difference, edit in zip(new, edits, strict=True):
-            self.setup[difference.path] = difference
             self._entries[difference.path] = _Own(edit.left, tree.get(difference.path))
 
     def add_step(self, step: int, entries: Mapping[str, Entry | None]) -> None:
@@ -69,15 +73,22 @@ class OwnEntries:
     def forget_steps(self) -> None:
         self._entries = {path: each for path, each in self._entries.items() if not each.step}
 
-    def hold(self, found: Comparison) -> bool:
-        """Keep the new files that a call has left open, but empty. Return whether an earlier one has been closed."""
+    def hold(self, found: Comparison, tree: Tree) -> bool:
+        """Keep the new files that a call has left open. Return whether an earlier one has been closed.
+
+        They are emptied, unless they are mapped.
+        """
         found.continue_held_files()
-        closed = {path for path in self.held - found.held.keys() if not self._is_open(path, found)}
+        held, self.mapped = found.held.keys() | found.mapped, found.mapped
+        closed = {path for path in self.held - held if not self._is_open(path, found)}
         ended = [it for it in closed - self.setup.keys() if it in self._entries and self._entries[it].left is not None]
         for path in ended:
             del self._entries[path]
-        self.held = (self.held - closed) | found.held.keys()
-        for path in found.held.keys() - self._entries.keys():
+        self.held = (self.held - closed) | held
+        unknown = held - self._entries.keys()
+        mapped = (found.found.get(path) for path in unknown & found.mapped)
+        self._store([each for each in mapped if each is not None and each.seen is None], found, tree)
+        for path in unknown:
             for each in (path, *parents(path)):
                 if (new := found.found.get(each)) is not None and new.seen is None and new.left is not None:
                     self._entries.setdefault(each, _Own(replace(new.left, size=0), None))

@@ -9,10 +9,11 @@ import shutil
 import stat
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import cached_property
 from itertools import takewhile
 
 from tasksprint.limits import MIB
-from tasksprint.trees import watcher
+from tasksprint.trees import memory_maps, watcher
 from tasksprint.trees.entries import CREDENTIALS, DIRECTORY, FILE, LINK, PLACEHOLDER, Blob, Entry, starts_with
 from tasksprint.trees.open_files import OpenFiles, write_at
 from tasksprint.trees.packs import DamagedPack, Pack
@@ -62,6 +63,11 @@ class PrivateCopy:
         # Without inotify, a program that reads a file which is not sent can only be stopped by its mode.
         self.hides_unsent = watches and not self.watcher.is_exact
         self._inside: dict[str, set[str]] = {}
+
+    @cached_property
+    def times_show_maps(self) -> bool:
+        """Whether a file's time tells that a call has mapped it and written to it."""
+        return memory_maps.changes_times(parent_of(self.prefix))
 
     def is_writable(self, path: str) -> bool:
         return is_below_any(path, self.writable)
@@ -143,10 +149,20 @@ class PrivateCopy:
             if about is None:
                 os.mkdir(at)
             os.chmod(at, entry.mode | stat.S_IRWXU)  # The client must be able to delete the copy.
-        elif entry.size >= LINKED_BYTES and self.shared_folder and not (entry.unsent or self.is_writable(path)):
-            self._link(path, entry, tree, about)
         else:
-            self._write(path, entry, tree, about, intact, files)
+            maps = [] if about is None else files.maps(about)
+            if entry.size >= LINKED_BYTES and self.shared_folder and not (entry.unsent or self.is_writable(path)):
+                self._link(path, entry, tree, about)
+            else:
+                self._write(path, entry, tree, about, intact, files)
+            self.refresh_maps(path, maps, files)
+
+    def refresh_maps(self, path: str, maps: Sequence[memory_maps.Region], files: OpenFiles) -> None:
+        """Make the maps that a file has had before a change show the file that is there now."""
+        if maps:
+            access = os.O_RDWR if any(each.is_writable for each in maps) else os.O_RDONLY
+            with files.opened(at := self.prefix + path, os.lstat(at), access) as descriptor:
+                memory_maps.redirect(maps, descriptor)
 
     def _write(
         self, path: str, entry: Entry, tree: Tree, about: os.stat_result | None, intact: int | None, files: OpenFiles
@@ -158,7 +174,7 @@ class PrivateCopy:
         if intact is not None and intact < sum(size for _, size in kept):
             kept = []
         is_reusable = about is not None and about.st_nlink == 1 and bool(about.st_mode & stat.S_IWUSR)
-        if about is not None and is_reusable and (kept or files.flags(about)):
+        if about is not None and is_reusable and (kept or files.flags(about) or files.maps(about)):
             with files.opened(at, about, os.O_WRONLY) as descriptor:
                 _fill(descriptor, entry, tree, len(kept), self.mode_of(entry))
             return
@@ -220,8 +236,8 @@ def _create_file(at: str, entry: Entry, tree: Tree, mode: int) -> None:
 def _fill(descriptor: int, entry: Entry, tree: Tree, kept: int, mode: int, *, is_new: bool = False) -> None:
     """Write a file, which has the first `kept` blobs already."""
     start = sum(size for _, size in entry.blobs[:kept])
-    if not is_new:
-        os.ftruncate(descriptor, start)
+    if not is_new:  # A thread that reads a map beyond the file's end is killed.
+        os.ftruncate(descriptor, 0 if entry.unsent else entry.size)
     if entry.unsent:
         write_at(descriptor, PLACEHOLDER[: entry.size], 0)
         os.ftruncate(descriptor, entry.size)
