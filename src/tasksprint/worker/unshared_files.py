@@ -3,7 +3,7 @@
 That happens to the user's packages that a machine neither shares nor has in its copy of the script's directory. A path
 from `__file__` then leads to the unpacked files, which are deleted with the job. Two things are therefore errors:
 
-- A file there is written or deleted, unless it is empty, hidden, or SQLite's `-shm` file.
+- A file there is created, written or deleted, unless it is a cache or a mere reader of a SQLite database does that.
 - The script's own path to those files is among a call's arguments or globals, or in a module. It would find nothing,
   and equal no path that the worker derives from `__file__`.
 """
@@ -24,7 +24,8 @@ from tasksprint.worker.caller_code.user_code import REMEDY, UserCode
 if TYPE_CHECKING:
     from tasksprint.trees.watcher import Watcher
 
-UNSEEN = ".", "__pycache__"
+# Caches, the index of a SQLite database, and the temporary files of `UserCode.repair` and of NFS.
+_IS_IGNORED = re.compile(r"__pycache__|\..*cache|.*-shm|\.[0-9a-f]{8}-.*|\.nfs[0-9a-f]+").fullmatch
 
 
 class UnsharedFiles:
@@ -32,7 +33,7 @@ class UnsharedFiles:
         self._code = code
         self._copies: dict[str, int] = {}  # See `UserCode.unpacked_folders`.
         self._watcher: Watcher | None = None
-        self._files: set[str] = set()  # The unpacked files that the latest search has found.
+        self._files: set[str] = set()  # The paths that the latest search has found.
         self._written = ""
         self._lacking: list[str] = []  # The script's paths of the packages, if they do not exist here.
         self._unguarded: list[str] = []  # Those that the guard of the script's directory does not look for.
@@ -48,7 +49,7 @@ class UnsharedFiles:
 
             self._copies |= copies
             self._watcher = self._watcher or Watcher()
-            self._search(self._watcher)
+            self._search(self._watcher, has_new_folders=True)
         self._lacking = [it for it in self._code.paths.by_origin if os.path.isabs(it) and not os.path.exists(it)]
         self._unguarded, self._module_count = [it for it in self._lacking if not is_below_any(it, guarded)], 0
         if self._unguarded:
@@ -94,28 +95,31 @@ class UnsharedFiles:
         for module in filter(None, map(sys.modules.get, self._code.modules)):
             yield from (each for name, each in layout.own_dict(module).copy().items() if not str(name).startswith("__"))
 
-    def _search(self, watcher: Watcher) -> None:
+    def _search(self, watcher: Watcher, *, has_new_folders: bool = False) -> None:
         found = {
-            path: (about.st_mtime_ns > unpacked_ns, about.st_size)
+            path: time_ns > unpacked_ns
             for folder, unpacked_ns in self._copies.items()
-            for path, about in _files_in(folder, watcher)
+            for path, time_ns in _entries_in(folder, watcher)
         }
-        changed = [path for path, (is_new, size) in found.items() if is_new and (size or path in self._files)]
+        changed = [path for path, is_newer in found.items() if is_newer or not (has_new_folders or path in self._files)]
         if changed := changed or sorted(self._files - found.keys()):
             self._written = os.path.basename(changed[0])
-        self._files = {path for path, (is_new, _) in found.items() if not is_new}
+        self._files = set(found)
 
 
 def _first_path(values: Iterable[Any], roots: Sequence[str]) -> str:
     return next(absolute_paths_in(values, roots, is_script=True), "") if roots else ""
 
 
-def _files_in(folder: str, watcher: Watcher) -> Iterator[tuple[str, os.stat_result]]:
+def _entries_in(folder: str, watcher: Watcher) -> Iterator[tuple[str, int]]:
+    """Yield each path with the time of its last write, which is 0 for a directory."""
     watcher.add(folder)
     with suppress(OSError), os.scandir(folder) as entries:
-        # Even a reader of a SQLite database may create its index file. See https://sqlite.org/walformat.html.
-        for each in (it for it in entries if not (it.name.startswith(UNSEEN) or it.name.endswith("-shm"))):
+        for each in (it for it in entries if not _IS_IGNORED(it.name)):
             if each.is_dir(follow_symlinks=False):
-                yield from _files_in(each.path, watcher)
-            else:
-                yield each.path, each.stat(follow_symlinks=False)
+                # A hidden directory is not sent, so an import may create one that the script has already.
+                inside = [(each.path, 0), *_entries_in(each.path, watcher)]
+                yield from (it for it in inside if it[1] or not each.name.startswith("."))
+            # A reader of a SQLite database creates an empty log. See https://sqlite.org/walformat.html.
+            elif (about := each.stat(follow_symlinks=False)).st_size or not each.name.endswith("-wal"):
+                yield each.path, about.st_mtime_ns

@@ -38,7 +38,15 @@ def test_a_file_that_a_call_writes_in_its_package_comes_back(tmp_path, cluster, 
 
 @pytest.mark.parametrize(
     ("path", "action"),
-    [("../new", "write_text('a')"), ("data/page", "write_text('')"), ("data/page", "unlink()")],
+    [
+        ("../new", "write_text('a')"),
+        ("data/page", "write_text('')"),
+        ("data/page", "unlink()"),
+        pytest.param("DONE", "touch()", marks=pytest.mark.slow),
+        pytest.param("DONE", "mkdir()", marks=pytest.mark.slow),
+        pytest.param(".state", "write_text('a')", marks=pytest.mark.slow),
+        pytest.param("linked", "hardlink_to(HERE / 'data/page')", marks=pytest.mark.slow),
+    ],
 )
 def test_a_change_to_a_package_that_is_not_in_files_raises(tmp_path, cluster, path, action):
     done = run(tmp_path, cluster, f"def work(): (HERE / {path!r}).{action}")
@@ -106,6 +114,7 @@ def test_an_empty_log_and_reading_a_database_cause_none(tmp_path, cluster):
     module = """
 import logging, sqlite3
 (HERE / "logs").mkdir(exist_ok=True)
+(HERE / ".local/pages").mkdir(exist_ok=True, parents=True)
 logging.getLogger("lab").addHandler(logging.FileHandler(HERE / "logs" / "log"))
 def make():
     (link := sqlite3.connect(HERE / "db")).executescript("pragma journal_mode=wal; create table t as select 1")
