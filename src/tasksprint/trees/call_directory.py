@@ -218,6 +218,8 @@ class CallDirectory:
                 self._open()
             unchanged = databases.only_read(logged, found, self._copy, self._tree)
             wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard, unchanged)
+            if self.prefix and not refusal:
+                refusal = scripts_paths.refusal(found, wanted, self.prefix, self.scope)
             stranded = self.guard.stranded()
             if not (wanted or refusal or stranded or (discarded and not self._has_discarded)):
                 return
