@@ -64,7 +64,7 @@ class Directory(Protocol):
 
     def for_call(self, *, is_cached: bool = False, with_arrived: bool = True) -> TaskFiles | None: ...
 
-    def identity(self) -> list[str]: ...
+    def identity(self, *, is_exact: bool) -> list[str]: ...
 
     def be_certain(self) -> None: ...
 
@@ -188,7 +188,7 @@ class Requests:
         if function.keys:
             again = partial(pickled_arguments, *values, is_cached=True, pickler=pickler)
             keyed = Keyed(arguments, again, self.state.for_key(arguments, function.checked))
-            of_files = self.directory.identity() if self.directory is not None else []
+            of_files = self.directory.identity(is_exact=not function.has_begun) if self.directory is not None else []
             keys = self._keys.of_call(function.keys, (args, kwargs), arrays, keyed, options, of_files)
             if code:
                 keys = with_reached(keys, self._reached.digests(code, table, context))

@@ -18,6 +18,7 @@ from pathlib import Path
 from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, from_workdir, is_inside, local_path
 from tasksprint.apps.commands.directory import Place
 from tasksprint.apps.commands.quoting import patterns
+from tasksprint.basics import attribute_cache
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.large_uploads import LargeUploads
 from tasksprint.trees import sharing
@@ -83,6 +84,7 @@ class UserFiles:
 
     def _layer_of(self, path: str, is_named: bool) -> Layer:
         """Return a layer with a file or a whole directory, or else only with the way to a directory."""
+        attribute_cache.refresh(path)
         about = os.stat(path)
         key = path, is_named, os.path.isfile(path) and (about.st_size, about.st_mtime_ns)
         if key in self._kept:

@@ -1,5 +1,6 @@
 """Which paths calls see and may change. All paths are absolute and normalized."""
 
+import errno
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -8,6 +9,7 @@ from typing import NamedTuple
 from tasksprint.trees.sharing import Mark
 
 BYTECODE = "__pycache__"  # It travels in neither direction.
+LINKS_MAX = 40  # See path_resolution(7).
 
 
 class Scope(NamedTuple):
@@ -80,6 +82,25 @@ def parent_of(path: str) -> str:
 
 def child_of(folder: str, name: str) -> str:
     return f"/{name}" if folder == "/" else f"{folder}/{name}"
+
+
+def way_to(path: str) -> Iterator[tuple[str, str]]:
+    """Yield each real directory in which the system looks up a name to find a path, with that name."""
+    folder, names, links = "/", path.split("/")[::-1], 0
+    while names and links <= LINKS_MAX:
+        if (name := names.pop()) == "..":
+            folder = parent_of(folder)
+        elif name not in ("", "."):
+            yield folder, name
+            try:
+                target = os.readlink(child_of(folder, name))
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    return
+                folder = child_of(folder, name)
+            else:
+                folder, links = "/" if target.startswith("/") else folder, links + 1
+                names += target.split("/")[::-1]
 
 
 def parents(path: str) -> Iterator[str]:

@@ -64,7 +64,7 @@ def has_entry(mark: Mark) -> bool:
 def is_on_network(path: str) -> bool:
     """Return whether other machines may change the path. Only Linux tells."""
     kind, _ = mount_of(path)
-    return kind.startswith(NETWORK_TYPES) and kind != "fuse.fuse-overlayfs"
+    return kind.startswith(NETWORK_TYPES) and kind not in ("fuseblk", "fuse.fuse-overlayfs")
 
 
 def mount_of(path: str) -> tuple[str, list[str]]:

@@ -1,24 +1,35 @@
 """Finds the entries that calls are to see on the script's machine, and later those that have changed.
 
 The walk starts at `/`, and each path has a *rule*, which the scope names or which follows from its directory's.
+
+inotify reports most changes at the directories. The others are found in these ways:
+
+- A root or the target of a link is replaced: each directory on the way there is watched for that name.
+- A write through another hard link: the file itself is watched. So is any other file for the making of such a link,
+  as far as the watches last.
+- A write through a memory map: `held_files`.
+- A write by another machine: the parts that lie on a network file system are walked.
 """
 
 import os
 import stat
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from time import monotonic
 
-from tasksprint.basics import leftovers
+from tasksprint.basics import attribute_cache, leftovers
 from tasksprint.basics.credential_places import REPOSITORIES, has_credential_place, is_credential_place
-from tasksprint.trees import entries, watcher
+from tasksprint.trees import entries, sharing, watcher
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, Entry
-from tasksprint.trees.scope import BYTECODE, Scope, child_of, is_below, is_below_any, parent_of, parents
+from tasksprint.trees.held_files import HeldFiles
+from tasksprint.trees.scope import BYTECODE, Scope, child_of, is_below, is_below_any, parent_of, parents, way_to
+from tasksprint.trees.stamps import Stamp, is_settled, stamp_of
 from tasksprint.trees.watcher import Events, Watcher
 
 DEFAULT_BYTES, DEFAULT_FILES = 1 << 30, 100_000
 LISTED_BYTES = 8 << 30  # The limit for `files=`. It fits into a client's cache of the default size.
 NAMES_MAX = 10_000  # Of a directory that is not sent, calls learn the names at the top, unless there are more.
+WALKING_SHARE = 0.05  # The share of the time for walks that only look for changes which inotify cannot see.
 JOURNAL = "journal-0"  # This stands for each name that starts with it.
 # A directory with all the names of one of these sets is a virtual environment, a cache (https://bford.info/cachedir),
 # or the data directory of a client or a coordinator.
@@ -32,7 +43,6 @@ _PLAIN = Entry(DIRECTORY, 0o755)
 
 Found = dict[str, Entry | None]  # What is now at each path that may have changed. A file's entry has no blobs yet.
 Limit = Callable[[int, int], None]  # It gets the number and the size of the files so far, and may raise TooLarge.
-Stamp = tuple[int, int, int, int]
 
 
 class TooLarge(ValueError):
@@ -58,7 +68,13 @@ class Survey:
         """
         self._scope, self._is_own, self._is_view = scope, is_own, is_view
         self._has_credentials = has_credentials or is_view
-        self.watcher = Watcher(is_wanted=limit is None)
+        self._follows = limit is None
+        self._watcher, self._held = Watcher(is_wanted=self._follows), HeldFiles(is_wanted=self._follows)
+        self._has_events = watcher.polling(self._watcher, self._held.openings)
+        self._is_remote: dict[int, bool] = {}  # For each device, whether it is a network file system.
+        self._remote: set[str] = set()  # The outermost paths on those.
+        self._has_missed = False  # Whether events were lost.
+        self._walk_s = 0.0  # When a walk is due.
         self.made_links: set[str] = set()  # Calls have made these, so they must not make the script send their targets.
         self._withheld = {} if is_view or limit else _withheld(scope, is_own)
         self._named = self._rules_of_scope()
@@ -91,9 +107,58 @@ class Survey:
 
     def walk(self) -> Found:
         """Look at everything. The first walk raises TooLarge if `files=` exceeds its limit."""
+        began_s, is_first = monotonic(), not self._stamps
+        self._has_missed = False
+        self._remote.clear()
         self._look("/", self._named["/"], is_deep=True, is_suspect=False)
         self._check_size = lambda files, size: None
+        if is_first and self._follows:
+            self._held.take({})
+        return self._end_walk(began_s)
+
+    def _walk_remote(self) -> Found:
+        began_s, paths, self._remote = monotonic(), self._remote, set()
+        for folder in {folder for path in paths for folder, _ in way_to(path)}:
+            attribute_cache.refresh(folder)
+        for path in sorted(paths):
+            if above := self._rules.get(parent_of(path), ABOVE if path == "/" else 0):
+                self._look(path, self._rule(path, above), is_deep=True, is_suspect=False)
+        return self._end_walk(began_s)
+
+    def _end_walk(self, began_s: float) -> Found:
+        self._walk_s = monotonic() + (monotonic() - began_s) / WALKING_SHARE
         return self._take()
+
+    def is_quiet(self) -> bool:
+        """Return True if nothing can have changed. That takes one system call."""
+        is_blind = self._remote or self._has_missed or self._held.may_have_changed
+        return not (is_blind or self._has_events())
+
+    def collect(self, events: Events, *, with_held: bool = True) -> None:
+        """Add the events since the last call. Without `with_held`, those of memory maps wait for a later one."""
+        if self._watcher.is_exact and not self._watcher.take(events):
+            self._has_missed = True
+        if with_held and self._follows:
+            self._held.take(events)
+
+    def must_walk(self, *, is_exact: bool) -> bool:
+        """Return whether `unreported` has to look. Without `is_exact`, it may do so only for a share of the time."""
+        is_blind = bool(self._remote) or not self._watcher.is_exact
+        return self._has_missed or (is_blind and (is_exact or monotonic() >= self._walk_s))
+
+    def unreported(self) -> Found:
+        """Look wherever something may have changed without an event."""
+        return self._walk_remote() if self._watcher.is_exact and not self._has_missed else self.walk()
+
+    def suspect_remote(self) -> None:
+        """Take note that another machine may have written."""
+        if self._remote:
+            self._walk_s = 0.0
+
+    def close(self) -> None:
+        self._has_events = lambda: 1
+        self._watcher.close()
+        self._held.openings.close()
 
     def follow(self, events: Events) -> Found:
         """Look at the paths that have had events."""
@@ -109,6 +174,8 @@ class Survey:
         return self._take()
 
     def _take(self) -> Found:
+        if not (self._watcher.is_exact and self._held.openings.is_exact):  # The watches may have run out.
+            self._has_events = lambda: 1
         found, self._found, self._staying = self._found, {}, {}
         return found
 
@@ -133,8 +200,12 @@ class Survey:
 
     def _look(self, path: str, rule: int, *, is_deep: bool, is_suspect: bool) -> None:
         """Record what is at a path. `is_suspect` says that a file may have changed even if its stamp has not."""
+        if path in self._named and (is_deep or path not in self._stamps):
+            self._watcher.add_way(path)
         entry, about = self._entry(path, rule)
         if entry is None:
+            if path in self._named:
+                self._await(path, rule)
             return self._forget(path)
         if path not in self._stamps and not self._has_room(path, rule, entry):
             return None
@@ -144,10 +215,44 @@ class Survey:
             self._forget(path)
         if about is None or entry.kind != FILE or entry.unsent:
             return self._record(path, entry, entry)
-        stamp = about.st_ino, about.st_size, about.st_mtime_ns, about.st_ctime_ns
         if is_suspect:
             self._stamps[path] = None
-        return self._record(path, entry, stamp if self.watcher.is_exact or _is_settled(about) else None)
+        is_watched = self._watcher.is_exact and not self._is_on_network(path, about)
+        if self._follows and self._stamps.get(path) != stamp_of(about):
+            self._held.follow(path, about.st_ino)
+            if about.st_nlink > 1 and is_watched:
+                self._watch(path)
+            elif is_watched:  # A new hard link has an event only at the file itself.
+                self._watcher.add_spare(path, watcher.ATTRIB)
+        return self._record(path, entry, stamp_of(about) if is_watched or is_settled(about) else None)
+
+    def _watch(self, path: str) -> None:
+        self._watcher.add(path)
+        self._held.watch(path)
+
+    def _stat(self, path: str, rule: int, read: Callable[[str], os.stat_result]) -> os.stat_result:
+        """Return a path's current attributes, and take note if other machines can change them."""
+        if stat.S_ISLNK((about := read(path)).st_mode) or not self._is_on_network(path, about):
+            return about
+        self._note_remote(path, rule)
+        attribute_cache.refresh(path)
+        return read(path)
+
+    def _await(self, path: str, rule: int) -> None:
+        """Take note if another machine can create what a root or a link lacks."""
+        folder = [*way_to(path)][-1][0]
+        with suppress(OSError):
+            if self._is_on_network(folder, os.stat(folder)):
+                self._note_remote(path, rule)
+
+    def _is_on_network(self, path: str, about: os.stat_result) -> bool:
+        if about.st_dev not in self._is_remote:
+            self._is_remote[about.st_dev] = sharing.is_on_network(path)
+        return self._is_remote[about.st_dev]
+
+    def _note_remote(self, path: str, rule: int) -> None:
+        if rule != ABOVE and self._remote.isdisjoint(parents(path)):
+            self._remote.add(path)
 
     def _entry(self, path: str, rule: int) -> tuple[Entry | None, os.stat_result | None]:
         if target := self._aliases.get(path):
@@ -162,12 +267,16 @@ class Survey:
 
     def _entry_on_disk(self, path: str, rule: int) -> tuple[Entry | None, os.stat_result | None]:
         try:
-            about = os.lstat(path)
+            about = self._stat(path, rule, os.lstat)
+            if stat.S_ISLNK(about.st_mode) and path not in self.made_links:
+                self._watcher.add_way(path)
+                if not os.path.exists(path):
+                    self._await(path, rule)
             if stat.S_ISLNK(about.st_mode) or (path in self._named and os.path.realpath(path) != path):
                 if (link := self._link(path, rule)) is not None:
                     return link, None
-                if stat.S_ISREG((about := os.stat(path)).st_mode):
-                    self.watcher.add(path)
+                if stat.S_ISREG((about := self._stat(path, rule, os.stat)).st_mode):
+                    self._watch(path)
         except OSError:
             return None, None
         mode = stat.S_IMODE(about.st_mode)
@@ -233,7 +342,7 @@ class Survey:
         if is_deep or path not in self._rules:
             named = self._named_in.get(path, set())
             if rule != UNLISTED and (rule != ABOVE or not all(os.path.isdir(each) for each in named)):
-                self.watcher.add(path)  # This comes first, so that no entry is created unnoticed.
+                self._watch(path)  # This comes first, so that no entry is created unnoticed.
             names = set(_listed(path) if rule not in (ABOVE, UNLISTED) else ())
             if rule in (SENT, NAMED) and self._stays(path, names):
                 return self._forget(path)
@@ -262,6 +371,7 @@ class Survey:
             self._forget(each)
         if path in self._stamps:
             del self._stamps[path]
+            self._held.forget(path)
             self._found[path] = None
             self._inside[parent_of(path)].discard(path)
             self._files -= path not in self._rules
@@ -311,9 +421,3 @@ def _listed(path: str) -> Iterable[str]:
     with suppress(OSError):
         return os.listdir(path)
     return ()
-
-
-def _is_settled(about: os.stat_result) -> bool:
-    """Return whether another write would change the file's times, which advance in steps of up to two seconds."""
-    step_ns = 20_000_000 if about.st_ctime_ns % 1_000_000_000 else 2_000_000_000
-    return time.time_ns() - about.st_ctime_ns > step_ns

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from time import monotonic
 from typing import IO, Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
@@ -18,7 +17,7 @@ from msgspec.structs import replace
 from tasksprint.basics.progress_line import ProgressLine
 from tasksprint.limits import KIB, MIB, part_bytes
 from tasksprint.sdk import machine_faults
-from tasksprint.trees import entries, sharing, survey
+from tasksprint.trees import entries, survey
 from tasksprint.trees.entries import FILE, Blob, Entry, blocks_of, starts_with
 from tasksprint.trees.open_files import OpenFiles
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter
@@ -30,7 +29,6 @@ INLINE_BYTES = 2 * KIB  # A layer of at most this size travels inside each task,
 LAYERS_MAX, MERGED = 12, 6  # If there are too many layers, this many of the smallest become one.
 DEAD_BYTES = MIB  # A layer is rewritten once most of it, and at least this much, belongs to no file any more.
 GROWING_BYTES = 256  # Of a file that has had this size and has only grown, just the new bytes are sent.
-WALKING_SHARE = 0.05  # The share of the time for walks that only look for changes which inotify cannot see.
 
 
 class Transport(Protocol):
@@ -87,17 +85,16 @@ class Versions:
         self._own: Events = {}  # The events that no version has yet: those of the script,
         self._arrived: Events = {}  # and those that the files of calls have caused.
         self._applied = applied  # The changes that the next layer must list.
-        self._must_walk = self._is_blind = False
-        self._walk_s = 0.0
 
     def current(self, *, with_arrived: bool = True) -> Version:
         """Return the directory as it is now. Raises ValueError or OSError.
 
-        Without `with_arrived`, a new version is made only for the sake of the script's own changes.
+        Without `with_arrived`, a new version is made only for the sake of the script's own changes, and those of
+        other machines may be found late.
         """
         with self._lock:
-            is_due = self._own or self._must_walk or self._is_blind or (with_arrived and self._has_arrived)
-            if self._survey is not None and not is_due and not self._survey.watcher.has_events():
+            is_due = self._own or (with_arrived and self._has_arrived)
+            if self._survey is not None and not is_due and self._survey.is_quiet():
                 return self._version
             try:
                 self._update(with_arrived=with_arrived)
@@ -121,48 +118,41 @@ class Versions:
         with self._lock:
             if self._survey is not None:
                 self._survey.made_links.update(links)
-                self._collect(self._own)
+                self._survey.collect(self._own, with_held=False)
             try:
                 yield
                 self._applied += [change] if change else []
             finally:
                 if self._survey is not None:
-                    self._collect(self._arrived)
+                    self._survey.collect(self._arrived, with_held=False)
 
     def suspect_all(self) -> None:
         """Have the next version look at everything, if another machine may have written to the directory."""
-        self._must_walk |= self._is_blind
+        if (survey := self._survey) is not None:
+            survey.suspect_remote()
 
     def close(self) -> None:
         with self._lock:
             if self._survey is not None:
-                self._survey.watcher.close()
-
-    def _collect(self, events: Events) -> None:
-        assert self._survey is not None
-        if self._survey.watcher.is_exact and not self._survey.watcher.take(events):
-            self._must_walk = True
+                self._survey.close()
 
     def _update(self, *, with_arrived: bool) -> None:
         if self._survey is None:
             limit = (lambda files, size: None) if self._is_single else None
-            self._survey, self._must_walk = Survey(self._scope, self._is_own, is_view=self._is_view, limit=limit), True
-            has_files = not (self._is_single or self._scope.files == ())
-            self._is_blind = has_files and any(map(sharing.is_on_network, self._scope.roots))
-        self._collect(self._own)
-        is_exact, began_s = self._survey.watcher.is_exact, monotonic()
-        is_due = (self._is_blind or not is_exact) and began_s >= self._walk_s
-        walks = self._must_walk or is_due or (with_arrived and not is_exact)
+            self._survey = Survey(self._scope, self._is_own, is_view=self._is_view, limit=limit)
+            self._add_layer(self._survey.walk(), ())
+            return
+        self._survey.collect(self._own)
+        walks = self._survey.must_walk(is_exact=with_arrived)
         if not (walks or self._own or (with_arrived and self._has_arrived)):
             return
-        own, arrived, self._own, self._arrived, self._must_walk = self._own, self._arrived, {}, {}, False
+        own, arrived, self._own, self._arrived = self._own, self._arrived, {}, {}
         found = self._survey.follow(arrived)
         of_calls = set(found)
         found |= (later := self._survey.follow(own))
         of_calls -= later.keys()
         if walks:
-            found |= self._survey.walk()
-            self._walk_s = monotonic() + (monotonic() - began_s) / WALKING_SHARE
+            found |= self._survey.unreported()
         if found or self._applied:
             self._add_layer(found, of_calls)
 

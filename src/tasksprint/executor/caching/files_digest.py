@@ -37,15 +37,18 @@ class FilesDigest:
         archived = {path for path, _ in entries.values()}
         self._add({path: each for path, each in found.items() if path not in archived})
 
-    def current(self) -> str:
+    def current(self, *, is_exact: bool = True) -> str:
+        """Without `is_exact`, the changes of other machines may be found late."""
         events: dict[str, int] = {}
-        if self._survey.watcher.has_events():
-            is_complete = self._survey.watcher.take(events)
-            self._add(self._survey.follow(events) if is_complete else self._survey.walk())
+        if not self._survey.is_quiet():
+            self._survey.collect(events)
+            found = self._survey.follow(events)
+            if found := found | (self._survey.unreported() if self._survey.must_walk(is_exact=is_exact) else {}):
+                self._add(found)
         return self._text
 
     def close(self) -> None:
-        self._survey.watcher.close()
+        self._survey.close()
 
     def _add(self, found: Found) -> None:
         for path, entry in found.items():

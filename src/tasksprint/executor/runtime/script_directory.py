@@ -109,13 +109,13 @@ class ScriptDirectory:
     def for_context(self) -> tuple[tuple[Any, ...], bool]:
         return tuple(self.scope), bool(self._settings.name)
 
-    def identity(self) -> list[str]:
+    def identity(self, *, is_exact: bool) -> list[str]:
         """Return the parts of a cache key for `files=` and `outputs=`. Raises ValueError or OSError."""
         scope, parts = self.scope, []
         if scope.files and not self._settings.is_on_this_machine:
             with self._digest_lock:
                 self._digest = self._digest or FilesDigest(scope, self._job.cluster.result().folder)
-                parts.append(self._digest.current())
+                parts.append(self._digest.current(is_exact=is_exact))
         return [*parts, f"outputs={sorted(map(scope.shown, scope.outputs))}"] if scope.outputs else parts
 
     def be_certain(self) -> None:
