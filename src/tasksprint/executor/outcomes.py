@@ -9,6 +9,7 @@ from typing import Any
 
 from tasksprint.pickling import unpickling
 from tasksprint.pickling.exceptions import FAILS_ONE_CALL, set_cause
+from tasksprint.submitter.input_failures import cause_in
 from tasksprint.view.vocabulary import split_failure
 
 RemoteTraceback: Any = _RemoteTraceback  # Typed as Any because the type stub is stricter than the class.
@@ -88,7 +89,7 @@ def with_sources(trace: str) -> str:
 
 def failure(call: Any, error: str) -> Exception:
     """Return the exception for a call whose task failed with `error`, so that it neither returned nor raised."""
-    kind, description = split_failure(error)
+    kind, description = split_failure(error := cause_in(error))
     if kind == "timeout":
         return CallTimeout(f"{call}: {description}")
     if kind == "disk":

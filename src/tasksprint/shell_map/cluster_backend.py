@@ -26,6 +26,7 @@ from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.input_failures import cause_in
 from tasksprint.submitter.large_uploads import LargeUploads
 from tasksprint.submitter.outputs import CannotWrite
 from tasksprint.submitter.own_files import own_files
@@ -138,7 +139,7 @@ class ClusterMapBackend:
             raise GroupLost(f"the command and the names of its files take more than {ARGS_BYTES >> 10} KiB")
         end = await self._call(encoded, [(task, "value") for task in (*inputs, *blocks)])
         if end.state != "done":
-            raise GroupLost(end.error)
+            raise GroupLost(cause_in(end.error))
         try:
             if "ended" not in end.values:
                 self._needs_copies = True

@@ -23,6 +23,7 @@ from tasksprint.submitter.batches import Batches
 from tasksprint.submitter.caller_results import CallerResults
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.submitter.input_failures import InputFailures
 from tasksprint.submitter.job_follower import new_job_id, put_program, with_owner
 from tasksprint.submitter.leader_link import LeaderLink
 from tasksprint.submitter.uploads import Uploads
@@ -77,6 +78,7 @@ class CallerJob:
         self._session = secrets.randbits(52)
         self._batches = Batches()
         self._ends: list[End] = []
+        self._failures = InputFailures()
         self.restart_listeners: list[Callable[[Restart], None]] = []  # Called before `ends` has the task's end.
         self.on_waiting: Callable[[], None] = lambda: None  # Called repeatedly once a task has given up its slot.
         self._restarts_index = 0  # The log entry of the latest restart.
@@ -441,7 +443,7 @@ class CallerJob:
         self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
             self._last_received = message.last_event
-            self._ends += message.ends
+            self._ends += [self._failures.explained(end) if end.state == "failed" else end for end in message.ends]
             for withdrawn in self._withdrawals.values():
                 withdrawn.update(end.task for end in message.ends if end.error == WITHDRAWN)
             for end in message.ends if self._uploads.busy else ():

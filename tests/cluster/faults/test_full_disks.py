@@ -206,3 +206,16 @@ def test_a_call_that_fills_the_only_disk_gets_a_note_with_the_directory(cluster)
         error = executor.options(labels=["client-1"]).submit(fill).exception(TIMEOUT_S)
         assert error.errno == errno.ENOSPC
         assert str(cluster.folder / "client-1/data") in "".join(getattr(error, "__notes__", [str(error)]))
+
+
+@slow
+def test_a_directory_that_fits_nowhere_names_the_disk(tmp_path):
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
+        with cluster.executor(files=[]) as executor:
+            if not cluster.isolation.hides_files or executor.submit(subprocess.call, mount).result(TIMEOUT_S):
+                pytest.skip("a node may not mount a file system here")
+        Path("data").write_bytes(os.urandom(LARGE))
+        with cluster.executor(files=["data"]) as executor:
+            error = executor.submit(int).exception(2 * TIMEOUT_S)
+    assert isinstance(error, OSError) and str(cluster.folder / "client-1/data") in str(error)
