@@ -46,6 +46,7 @@ from tasksprint.client.logs.job_logs import JobLogs, RunDetails
 from tasksprint.client.logs.log_retention import LogRetention
 from tasksprint.client.program_cache import PROGRAM, ProgramCache
 from tasksprint.client.task_inputs import STEP_INPUTS, encode_in_steps, node_inputs, restored
+from tasksprint.client.worker_ends import WorkerEnds
 from tasksprint.programs import gpus
 from tasksprint.programs.node_process import NodeProcess, Run, threads
 from tasksprint.programs.processes import Processes, SystemProcesses
@@ -140,7 +141,7 @@ class Agent:
         self.output_store = OutputStore(
             self, config.folder / "kept", self.result_store.remover, lambda: self.core.session.search.coordinators
         )
-        self.leases = Leases(self)
+        self.leases, self._worker_ends = Leases(self), WorkerEnds(self)
         self.core: ClientCore
         self.server: Server
         self.fetch_server: FetchServer
@@ -173,6 +174,8 @@ class Agent:
             effects.RecallRun: self._do_recall,
             effects.SetNodeDeadline: self._do_set_deadline,
             effects.StopNode: self._do_stop_node,
+            effects.AwaitWorkers: self._worker_ends.wait,
+            effects.HurryWorkers: self._worker_ends.hurry,
             effects.FetchPieces: self.fetch_queue.fetch,
             effects.StopFetching: self.fetch_queue.stop,
             effects.Serve: lambda effect: self.fetch_server.serve(effect),
@@ -485,9 +488,9 @@ class Agent:
             node.end_by(effect.at_ms / 1000 if effect.at_ms else None)
 
     def _do_stop_node(self, effect: effects.StopNode) -> None:
-        self._node_jobs.pop(effect.node, None)
+        job = self._node_jobs.pop(effect.node, 0)
         if effect.node in self._nodes:
-            self._nodes.pop(effect.node).close()
+            self._worker_ends.stop(self._nodes.pop(effect.node), job)
 
     def node(self, number: int) -> NodeProcess | None:
         return self._nodes.get(number)
@@ -619,7 +622,7 @@ class Agent:
 
     def node_log(self, node: NodeProcess, run: Run | None, text: str) -> None:
         source = f"task {run.task}.{run.attempt}" if run is not None else f"node {node.number}"
-        self.logs.printed(self._node_jobs.get(node.number, 0), source, text)
+        self.logs.printed(self._node_jobs.get(node.number) or self._worker_ends.job_of(node), source, text)
 
     def _relay(self, job: int, node: NodeProcess, entry: Entry) -> None:
         if (queue := self.logs.for_script(job)) is not None:
@@ -629,6 +632,7 @@ class Agent:
                 queue.when_free(node.resume)
 
     def node_ended(self, node: NodeProcess, kind: str, error: str, unstarted: list[Run]) -> None:
+        self._worker_ends.on_ended(node)
         if self._nodes.pop(node.number, None) is not None:
             self._log_node_exit(self._node_jobs.get(node.number, 0), kind, error)
             if node.was_start_disturbed:

@@ -36,6 +36,7 @@ from tasksprint.executor.runtime.stall_warnings import StallWarnings, report_sta
 from tasksprint.executor.runtime.stored_data import StoredData
 from tasksprint.executor.runtime.stranded_calls import StrandedCalls
 from tasksprint.executor.runtime.thread import SessionThread
+from tasksprint.executor.runtime.worker_ends import WorkerEnds
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.local.errors import LocalError
 from tasksprint.submitter.caller_job import End
@@ -75,7 +76,7 @@ class Session:
         self.delays_exit = True  # Whether the end of the script waits for the calls.
         # The session's thread:
         self._closing = asyncio.Event()
-        self._waits_for_threads = True  # Whether local workers have unlimited time to exit.
+        self._hurried = asyncio.Event()  # Set if the workers have only a limited time to exit.
         self._main_task: asyncio.Task[Any] | None
         self._shutdown_task: asyncio.Task[None]
 
@@ -130,7 +131,7 @@ class Session:
         """Stop accepting calls, and begin `_shut_down`.
 
         With `cancel`, cancel the calls that have not started. With `at_once`, close without waiting for any call,
-        and unless it `waits_for_threads`, give local workers only a limited time to exit.
+        and unless it `waits_for_threads`, give the workers only a limited time to exit.
         """
         if self.thread.is_forked:
             return
@@ -231,7 +232,7 @@ class Session:
 
     async def _serve(self, cluster: OpenBackend) -> None:
         """Open the job, handle the ends of its tasks until `_shut_down` has finished, and close it."""
-        job, runner, tasks = self.job, self.runner, []
+        job, runner, tasks = self.job, self.runner, list[asyncio.Task[Any]]()
         await job.open(cluster)
         counter = self.open_calls.counter
         job.calls.count_calls, job.calls.failed_calls = counter.report, counter.failures.listed
@@ -253,9 +254,10 @@ class Session:
             tasks += [self._shutdown_task, asyncio.create_task(self._receive_ends()), asyncio.create_task(stalls)]
             self.opened.set_result(None)
             self.thread.resume()
-            for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
-                if not task.cancelled():
-                    task.result()
+            await _first_of(tasks)
+            if self._waits_for_workers():
+                tasks += map(asyncio.create_task, (self._end_workers(), self._hurried.wait()))
+                await _first_of([each for each in tasks if not each.done()])
         finally:
             for task in tasks:
                 task.cancel()
@@ -263,7 +265,7 @@ class Session:
             is_clean = not (job.unfinished or job.leaves_traces or self.open_calls.broken)
             await job.close()
         # A named job keeps running, so its nodes do not exit.
-        if job.nodes is not None and not job.settings.name and await job.nodes.exited(self._is_patient) and is_clean:
+        if job.nodes is not None and not job.settings.name and await job.nodes.exited() and is_clean:
             cluster.mark_clean()
 
     async def _receive_ends(self) -> None:
@@ -279,11 +281,18 @@ class Session:
 
     # --- The session's thread: shutdown ---
 
-    def _is_patient(self) -> bool:
-        return self._waits_for_threads and not self.open_calls.broken
+    def _waits_for_workers(self) -> bool:
+        """The workers of a long-running cluster stay if a named Executor leaves calls there."""
+        leaves_calls = self._handover.applies and not self.job.is_local and bool(self.open_calls.calls)
+        return not (self._hurried.is_set() or self.open_calls.broken or leaves_calls)
+
+    async def _end_workers(self) -> None:
+        self.runner.leases.end()
+        await WorkerEnds(self.job, self.files).end_all()
 
     def _begin_shutdown(self, at_once: bool, waits_for_threads: bool) -> None:
-        self._waits_for_threads &= waits_for_threads
+        if not waits_for_threads:
+            self._hurried.set()
         self._closing.set()
         if at_once:
             self._shutdown_task.cancel()
@@ -306,8 +315,8 @@ class Session:
     async def _shut_down(self) -> None:
         """Finish the work that needs the cluster. `close(at_once=True)` cancels this.
 
-        Afterwards `_serve` closes the job, `_main` leaves the cluster, `_break` fails whatever is left, and
-        `_clean_up` removes the files.
+        Afterwards `_serve` ends the workers and closes the job, `_main` leaves the cluster, `_break` fails whatever is
+        left, and `_clean_up` removes the files.
         """
         await self._closing.wait()
         self.named.release()
@@ -358,6 +367,12 @@ class Session:
         if self.job.nodes is not None:
             with self.thread.lock:
                 self.job.nodes.close()
+
+
+async def _first_of(tasks: list[asyncio.Task[Any]]) -> None:
+    for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+        if not task.cancelled():
+            task.result()
 
 
 def _is_unsent(call: Call[Any]) -> bool:

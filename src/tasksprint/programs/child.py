@@ -503,9 +503,9 @@ class ChildProcess:
         """Send SIGTERM to the whole process group."""
         self._signal(signal.SIGTERM)
 
-    def spare_group(self) -> None:
+    def spare_group(self, *, spares: bool = True) -> None:
         """Let the other processes of the child's group run on when the child ends or is killed."""
-        self._send_signal = os.kill
+        self._send_signal = os.kill if spares else os.killpg
 
     def end_by(self, at_s: float | None) -> None:
         """Set a deadline at which the child's process group is killed, even if this process is suspended by then.

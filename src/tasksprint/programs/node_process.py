@@ -39,8 +39,6 @@ from tasksprint.wire.node_protocol import Checkpoint, Done, Failed, Log, NodeErr
 # Failed)` would build a new union for each message.
 OUTCOMES = (Done, Failed)
 EXIT_MAX_MS = 10_000  # The longest time that a node may request for exiting after `bye`.
-# A local Executor waits for its workers' threads, as a process pool does, and kills the workers if it is interrupted.
-LOCAL_EXIT_MS = 365 * 24 * 3_600_000
 
 
 def threads(cores: int) -> dict[str, str]:
@@ -166,6 +164,7 @@ class NodeProcess(UserProcess):
         self._has_recalls = False  # Whether a run may be recalled and not yet given back.
         self._is_reading = False  # Whether messages have been read that `runs` does not reflect yet.
         self._relay = relay
+        self.ends_freely = False  # Whether it is an Executor's worker that is exiting, and has no time limit for that.
         self._relays: bool | None = None  # What the worker has last said. None means that no script would read.
         self._has_printed = False  # Whether there is output that no outcome for the owner has announced yet.
 
@@ -287,6 +286,27 @@ class NodeProcess(UserProcess):
         if self._child is not None and not self.ended:
             self._child.resume()
 
+    def close(self) -> None:
+        """An Executor's idle worker may take as long as that of a process pool, until `hurry` is called."""
+        is_idle_worker = self._relay is not None and self.is_ready and not self.runs
+        super().close()
+        if is_idle_worker:
+            self.ends_freely = True
+            self._stop_timer()
+            self._spare_programs()
+
+    def hurry(self) -> None:
+        """Kill a worker that `ends_freely`, with its programs, unless it exits within the usual time."""
+        if self.ends_freely and not self.ended and self._child is not None:
+            self.ends_freely = False
+            self._child.spare_group(spares=False)
+            self._set_timer(self._exit_grace_ms(), self._child.kill)
+
+    def _spare_programs(self) -> None:
+        """The programs that the calls of a local Executor have started outlive their worker, as in a process pool."""
+        if inheritance.ENVIRONMENT in os.environ and self._child is not None:
+            self._child.spare_group()
+
     def discard(self, reason: str) -> None:
         """Kill a node that cannot be trusted, and ignore its further output. Its runs count as not started."""
         self._is_discarded = True
@@ -299,8 +319,6 @@ class NodeProcess(UserProcess):
 
     def _exit_grace_ms(self) -> int:
         wanted_ms = self.protocol.ready.exit_ms if self.protocol.ready is not None and not self.runs else 0
-        if wanted_ms and inheritance.ENVIRONMENT in os.environ:
-            return LOCAL_EXIT_MS
         return min(max(wanted_ms, CANCEL_GRACE_MS), EXIT_MAX_MS)
 
     def _send_bye(self, child: Child) -> None:
@@ -365,6 +383,7 @@ class NodeProcess(UserProcess):
                 self._child.write(node_protocol.wait(may=may_wait))
                 self._child.flush()
         elif isinstance(message, Log) and message.retires:
+            self._spare_programs()
             self.discard("it has reached max_tasks_per_child, or leaks memory")
         elif isinstance(message, Log) and message.relays is not None:
             self._relays = message.relays

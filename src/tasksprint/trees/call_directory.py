@@ -27,7 +27,7 @@ from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
 from tasksprint.trees.private_copy import Tree, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
-from tasksprint.trees.scope import Scope
+from tasksprint.trees.scope import Scope, is_below_any
 from tasksprint.trees.site import Site
 from tasksprint.trees.stranded import inodes_above
 from tasksprint.trees.verdict import is_machines, verdict_on
@@ -289,6 +289,23 @@ class CallDirectory:
             self._move(self._tree, dict.fromkeys(damaged, 0), spared)
             self._drain(spared)
         return size, bool(damaged)
+
+    # --- The end of the process ---
+
+    def inside(self, path: str) -> str:
+        """Return the path in the tree that a process has opened under this one, or "" if calls cannot change it."""
+        places = [*self.mounted, *filter(None, [self.prefix])]
+        found = path.removeprefix(self.prefix) if is_below_any(path, places) else ""
+        return found if found and self._copy.is_writable(found) and os.path.lexists(self._copy.prefix + found) else ""
+
+    def note_append(self, path: str) -> None:
+        if self.inside(path):
+            self.guard.note(path, comparison.APPENDED)
+
+    def stamps(self) -> dict[str, object]:
+        """Return something for each changed path that is different after a further change."""
+        with self._unguarded():
+            return {path: each.left for path, each in self._compare().found.items() if self._copy.is_writable(path)}
 
     # --- Events ---
 

@@ -260,6 +260,10 @@ class Machine:
         """Return the numbers of the job's unfinished tasks that are assigned to a client."""
         return caller_jobs.assigned(self.world, job)
 
+    def clients_of(self, job: JobState) -> dict[str, list[str]]:
+        """Return the labels of the clients that have had tasks of the job, and can be given another."""
+        return caller_jobs.clients_of(self.world, job)
+
     def unsafe_uploads(self, job: JobState, first: int) -> dict[str, Any]:
         """Describe the job's uploads, from task `first` on, that would not survive the loss of a machine."""
         return second_copies.unsafe_uploads(self.world, job, first)

@@ -132,6 +132,12 @@ class AssignedTasks(JobQuery, frozen=True):
     kind = "assigned"
 
 
+class JobClients(JobQuery, frozen=True):
+    """Asks which clients have had tasks of a job, and still take some. The answer has the labels of each, by its id."""
+
+    kind = "clients"
+
+
 class UnsafeUploads(JobQuery, frozen=True):
     """Asks which uploads of a detached job, from task `first` on, would not survive the loss of a machine.
 
@@ -205,6 +211,8 @@ def decode(text: str) -> Query | None:
             return ResultHolders(job_id, int(task))
         case [AssignedTasks.kind, job_id] if job_id:
             return AssignedTasks(job_id)
+        case [JobClients.kind, job_id] if job_id:
+            return JobClients(job_id)
         case [UnsafeUploads.kind, job_id, first] if job_id and _is_number(first):
             return UnsafeUploads(job_id, int(first))
         case [ListActors.kind, job_id, actor] if job_id and _is_number(actor):

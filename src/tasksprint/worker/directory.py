@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from tasksprint.trees.call_directory import CallDirectory
     from tasksprint.trees.entries import Change
     from tasksprint.trees.packs import Pack, Source
+    from tasksprint.worker.last_change import LastChange
 
 LOGGED_BYTES = 4 * KIB  # A change of at most this size travels with the task's report.
 PROBE_SHARE = 8  # Before a machine has a copy, it reports this share of its free space as its room.
@@ -59,10 +60,13 @@ class ScriptDirectory:
         self._check_s = monotonic() + FILE_FRESH_MS / 1000
         self._has_path = False  # Whether a pickle of the task may contain a path into the directory.
         self._of_globals: tuple[str, str] | None = None
+        self._last_change: LastChange | None = None
+        self._last_task = 0  # The latest task that has run the user's code to its end.
         self.is_in_place = self._stays(request)
         os.umask(scope.umask)
         if request is not None and not self.is_in_place:
             self.copy = self._new_copy(request)
+            self._last_change = _last_change_of(self.copy, work.job_folder)
             if self.copy.guard.unreadable:
                 unpickling.observers.append(self._observer(self.copy.guard.unreadable))
         with suppress(OSError):  # The directory may have been deleted before a named Executor was resumed.
@@ -219,7 +223,7 @@ class ScriptDirectory:
             stream = stream if size <= memory_bytes else open(self._work.folder() / name, "wb")
             return stream
 
-        number = zlib.crc32(self._caller.encode()) << 31 | self._work.task
+        number = self._change_id(self._work.task)
         try:
             with self._work.using_disk("store the call's files"):
                 self.copy.write_change(open_stream, number, has_times=has_times)
@@ -227,6 +231,9 @@ class ScriptDirectory:
             return stream.getvalue() if isinstance(stream, io.BytesIO) else File(name)
         finally:
             stream.close()
+
+    def _change_id(self, task: int) -> int:
+        return zlib.crc32(self._caller.encode()) << 31 | task
 
     def pieces(self, packed: bytes | File | None = None, *, is_repeated: bool = False) -> dict[str, Any]:
         """Return the pieces for a task's result, by default those with the running call's change.
@@ -260,7 +267,7 @@ class ScriptDirectory:
         """Take back the call's change. `has_more` says that the task runs further calls."""
         if (copy := self.copy) is None:
             return
-        copy.guard.is_on = has_more
+        copy.guard.is_on, self._last_task = has_more, self._work.task
         if copy.is_touched():
             with self._work.using_disk("restore the copy of the script's directory"):
                 copy.undo()
@@ -271,12 +278,24 @@ class ScriptDirectory:
 
     def keep(self) -> dict[str, Any]:
         """Return the pieces with the change of an actor's step, which the actor goes on seeing."""
+        self._last_task = self._work.task
         if self.copy is None or not self.copy.is_touched():
             return {}
         pieces = self.pieces(self.packed(LOGGED_BYTES // 2))
         with self._work.using_disk("update the copy of the script's directory"):
             self.copy.keep(self._work.task)
         return pieces
+
+    def last_call(self) -> AbstractContextManager[None]:
+        """Return the context in which the process ends. One that has run no call leaves all to its successor."""
+        ending, task = self._last_change, self._last_task
+        self._last_change = None  # A process that restarts asks twice.
+        if ending is None or not task or self.copy is None or self.copy.is_broken:
+            return nullcontext()
+        if self.copy.guard.importing is not None:  # The next process repeats the import.
+            with suppress(OSError, ValueError):
+                self.copy.undo()
+        return ending.collected(self._change_id(task))
 
     # --- Nested calls: their changes count as those of the outer call ---
 
@@ -311,6 +330,12 @@ class ScriptDirectory:
         if self.copy is not None:
             self.copy.resume([Pack(data)])
         return self.copy is not None
+
+
+def _last_change_of(copy: CallDirectory, job_folder: str) -> LastChange:
+    from tasksprint.worker.last_change import LastChange
+
+    return LastChange(copy, job_folder)
 
 
 def _piece(packed: bytes | File) -> str | File:

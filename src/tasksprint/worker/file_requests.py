@@ -13,6 +13,9 @@ FILES, WROTE, PASSED = "outputs", "wrote", "passed"
 NEEDS_COPY = "the machine does not share the script's directory, and the call was sent without a copy of it"
 # The error of an actor's step that must be sent again, with a later version.
 LACKS_OWN_FILES = "the actor has moved before its files had arrived"
+# The directory in the job's that has what workers leave at their ends, and the suffixes of those files. A worker has
+# locked the one with its error for as long as it may still remove that.
+ENDS, CHANGE, ERROR = "ends", ".change", ".error"
 
 # A layer is base64 text, the number of the input that has it, or the numbers of the inputs that have its parts.
 LayerSource = str | int | list[int]

@@ -1,7 +1,7 @@
 """Make a worker process identify itself and exit like a child process of `multiprocessing`.
 
-A machine numbers its workers across all jobs, so `current_process()` gives no index. On a local cluster, `shutdown`
-waits for the exit, so coverage.py in parallel mode measures the calls.
+A machine numbers its workers across all jobs, so `current_process()` gives no index. `shutdown` waits for the exit, so
+coverage.py in parallel mode measures the calls.
 """
 
 import atexit
@@ -17,7 +17,7 @@ from typing import Any
 
 from tasksprint.sdk.import_hook import ImportHook
 
-EXIT_MS = 10_000  # A client that is not local kills a worker that takes longer than this to exit.
+EXIT_MS = 10_000  # Once its job has ended, a worker is killed if it takes longer than this to exit.
 # The C base class of all file objects. It is used because subclass checks against the abstract class IOBase are too
 # slow for millions of objects.
 _FILE: Any = io.IOBase.__base__
@@ -51,18 +51,6 @@ def _not_tracking_shared_memory(_: str) -> Iterator[None]:
 def _unless_memory(track: Callable[[str, str], None], name: str, rtype: str) -> None:
     if rtype != "shared_memory":
         track(name, rtype)
-
-
-def may_have_programs() -> bool:
-    """Return whether another process may be running in this one's process group. Only Linux can rule that out."""
-    if sys.platform != "linux":
-        return True
-    launchers = 1, os.getppid()  # In a sandbox, they are in the group too.
-    for name in {*filter(str.isdecimal, os.listdir("/proc"))} - {*map(str, (os.getpid(), *launchers))}:
-        with suppress(OSError):  # The process may have ended.
-            if os.getpgid(int(name)) == os.getpgrp() and os.readlink(f"/proc/{name}/exe"):  # A zombie has no link.
-                return True
-    return False
 
 
 def finish() -> None:

@@ -19,7 +19,7 @@ from tasksprint.pickling import blobs, call_inputs, exceptions, notices, shared_
 from tasksprint.sdk import inheritance
 from tasksprint.sdk.machine_faults import reason_to_wait
 from tasksprint.trees.scope import Scope
-from tasksprint.worker import leaks, lifecycle, settings, time_zone, variables
+from tasksprint.worker import leaks, left_programs, lifecycle, settings, time_zone, variables
 from tasksprint.worker.caller_code import context
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -128,7 +128,7 @@ class Worker:
             or (variables.is_tainted() and self._may_restart)
         ):
             self._finish()
-            if lifecycle.may_have_programs():  # The client would kill them along with this process.
+            if left_programs.may_be_in_group():  # The client would kill them along with this process.
                 self.start_over()
             self._work.retire()
         if self._failure is not None and self._may_restart and reason_to_wait(self._failure):
@@ -415,7 +415,8 @@ class Worker:
 
     def _finish(self) -> None:
         if self._caller is not None:
-            lifecycle.finish()
+            with nullcontext() if self.directory is None else self.directory.last_call():
+                lifecycle.finish()
         self.output.flush()
 
     def _set_up(self, setup: Setup, packages: plan.PackagePlan) -> None:

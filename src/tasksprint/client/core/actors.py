@@ -57,6 +57,11 @@ class HostedActors:
             self._active.pop(actor, None)
         return [actor.node for actor in ended if actor.node is not None]
 
+    def may_end(self, node: NodeRecord, *, even_if_hosted: bool) -> bool:
+        """Return whether an actor's node is needed for no step."""
+        is_wanted = node.actor in self._hosted[node.job] and not even_if_hosted
+        return not (is_wanted or self._actors[node.job, node.actor].steps)
+
     def of(self, attempt: AttemptRecord) -> HostedActor:
         """Return the actor that the attempt is a step of, creating its record if necessary."""
         key = (attempt.assign.job, attempt.assign.actor)

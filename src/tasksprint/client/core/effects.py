@@ -172,6 +172,20 @@ class StopNode(BaseEffect, frozen=True, gc=False):
     node: int
 
 
+class AwaitWorkers(BaseEffect, frozen=True, gc=False):
+    """Run the task of `wire.worker_ends` once the job's stopped nodes have exited, then call `result_made`."""
+
+    job: int
+    task: int
+    attempt: int
+
+
+class HurryWorkers(BaseEffect, frozen=True, gc=False):
+    """Give the job's stopped nodes only a limited time to exit, because no script waits for them any more."""
+
+    job: int
+
+
 class FetchPieces(BaseEffect, frozen=True, gc=False):
     """Fetch pieces from another client.
 
@@ -335,6 +349,8 @@ Effect = (
     | RecallRun
     | SetNodeDeadline
     | StopNode
+    | AwaitWorkers
+    | HurryWorkers
     | FetchPieces
     | StopFetching
     | Serve

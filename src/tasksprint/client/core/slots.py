@@ -8,6 +8,8 @@ An actor has a node of its own, and its steps never wait for a slot. They occupy
 
 A task that waits for its nested calls lends its slot out. It takes the slot back at once when they have ended, so for a
 while more tasks may run than there are slots.
+
+The task of `wire.worker_ends` needs no node. It stops those of its job that are idle, or are about to be.
 """
 
 from collections import deque
@@ -23,6 +25,7 @@ from tasksprint.client.core.effects import Effect, Inputs
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.view.client_changes import JobInfo
+from tasksprint.wire import leases, worker_ends
 from tasksprint.wire.leases import STOP_PREFIX, LeasedCall
 
 # Of this many nodes that are killed as they start, one counts as a failed start, in case the program exhausts memory.
@@ -79,6 +82,7 @@ class Slots:
         self._jobs: dict[int, _JobQueue] = {}
         self._turn: deque[int] = deque()  # Job numbers in round-robin order.
         self._actors = HostedActors()
+        self._ending: list[AttemptRecord] = []  # The ready attempts that end the workers of their jobs.
 
     # --- Jobs and attempts ---
 
@@ -112,6 +116,7 @@ class Slots:
         """Stop the job's nodes. All its attempts must have ended already."""
         for node in (*self._jobs.pop(job).nodes.values(), *self._actors.end_job(job)):
             self._stop_node(node)
+        self._effects.append(effects.HurryWorkers(job))
         self._turn.remove(job)
         self.needs_scheduling = True
 
@@ -121,6 +126,8 @@ class Slots:
         attempt.state = AttemptState.READY
         if attempt.assign.actor:
             self._actors.changed(self._actors.of(attempt))
+        elif _ends_workers(attempt):
+            self._ending.append(attempt)
         else:
             self._queue(attempt).append(attempt)
         self.needs_scheduling = True
@@ -130,7 +137,10 @@ class Slots:
         if attempt.assign.actor:
             self._actors.remove(attempt)
             self.needs_scheduling = True
-        if attempt.state is AttemptState.READY and not attempt.assign.actor:
+        if _ends_workers(attempt):
+            self._ending = [each for each in self._ending if each is not attempt]
+            self._effects.append(effects.HurryWorkers(attempt.assign.job))
+        elif attempt.state is AttemptState.READY and not attempt.assign.actor:
             self._queue(attempt).remove(attempt)
         elif attempt.state is AttemptState.SENT:
             node = self._nodes.get(attempt.node)
@@ -287,6 +297,8 @@ class Slots:
         self._arrived.clear()
         for actor in self._actors.active():
             self._schedule_actor(actor)
+        if self._ending:
+            self._ending = [attempt for attempt in self._ending if not self._stop_workers(attempt)]
         idle_turns = 0
         while idle_turns < len(self._turn):
             job = self._jobs[self._turn[0]]
@@ -307,6 +319,24 @@ class Slots:
             self._recall_ms = None
         elif self._recall_ms is None:
             self._recall_ms = now_ms + HELD_UP_MS
+
+    def _stop_workers(self, attempt: AttemptRecord) -> bool:
+        """Stop the job's idle nodes. Start the attempt and return True, unless others are about to be idle."""
+        job, with_actors = attempt.assign.job, attempt.assign.args == worker_ends.OF_ALL
+        nodes = [it for it in self._nodes.values() if it.job == job and it.has_run]
+        nodes = [it for it in nodes if not it.actor or self._actors.may_end(it, even_if_hosted=with_actors)]
+        for node in nodes:
+            if node.ready and not node.sent:
+                if node.actor:
+                    self._actors.node_gone(node)
+                else:
+                    del self._jobs[job].nodes[node.number]
+                self._stop_node(node)
+        if any(node.sent and all(map(_is_brief, node.sent.values())) for node in nodes):
+            return False
+        attempt.state = AttemptState.SENT
+        self._effects.append(effects.AwaitWorkers(*attempt.id))
+        return True
 
     def _has_idle_slot(self) -> bool:
         """Return whether a slot is neither in use, nor meant for a node that is starting."""
@@ -480,6 +510,15 @@ class Slots:
         self._side_effects.sent(attempt)
         times = (attempt.waited_ms, self._now_ms - attempt.since_ms)
         self._effects.append(effects.Run(node.number, assign, inputs, attempt.checkpoint, *times))
+
+
+def _ends_workers(attempt: AttemptRecord) -> bool:
+    return not attempt.assign.actor and worker_ends.is_task(attempt.assign.name, attempt.assign.args)
+
+
+def _is_brief(attempt: AttemptRecord) -> bool:
+    """Return whether an attempt that a node has is cancelled, or is a lease, which its script uses no more."""
+    return attempt.state is AttemptState.OVER or attempt.assign.args == leases.ARGUMENTS
 
 
 def _queued(node: NodeRecord) -> list[AttemptRecord]:

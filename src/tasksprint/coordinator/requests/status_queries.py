@@ -107,6 +107,8 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return machine.held(job.number, query.task)
         case queries.AssignedTasks():
             return spans(machine.assigned(job))
+        case queries.JobClients():
+            return machine.clients_of(job)
         case queries.UnsafeUploads():
             return machine.unsafe_uploads(job, query.first)
         case queries.ListActors():

@@ -125,6 +125,17 @@ class ExecutorJob:
         is_relayed = name is not None and (prints is not None or not self.is_local)
         self.calls.start(self._output.begin(task, prints, name) if is_relayed else task)
 
+    async def run_errand(self, task: StartTask) -> End:
+        """Start a task for the script's own purposes, and return its end. It is killed if this is cancelled."""
+        ends = asyncio.Queue[End]()
+        self.start(task, ends.put_nowait)
+        try:
+            return await ends.get()
+        except asyncio.CancelledError:
+            self.ignore(task.task)
+            self.calls.kill(task.task)
+            raise
+
     def adopt(self, task: int, on_end: Callable[[End], None]) -> None:
         """Handle the end of a task that an earlier process has started."""
         self._handlers[task] = on_end

@@ -81,16 +81,13 @@ class LocalNodes:
             while True:
                 self._handlers.handle(self.records.recv(RECORD_BYTES))
 
-    async def exited(self, is_patient: Callable[[], bool]) -> bool:
-        """Wait for the nodes that ran calls, so as not to interrupt their threads and exit handlers.
-
-        Return whether they exited. The wait has a limit unless `is_patient` says otherwise.
-        """
+    async def exited(self) -> bool:
+        """Give the nodes that ran calls some time for their threads and exit handlers. Return whether they exited."""
         import asyncio
 
         clock = asyncio.get_running_loop().time
         limit_s = clock() + EXIT_MS / 1000
-        while not self._try_lock() and (is_patient() or clock() < limit_s):  # noqa: ASYNC110  (a lock has no event)
+        while not self._try_lock() and clock() < limit_s:  # noqa: ASYNC110  (a lock has no event)
             await asyncio.sleep(POLL_S)
         self.handle_records()
         return self._try_lock()

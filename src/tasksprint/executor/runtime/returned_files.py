@@ -18,7 +18,7 @@ from tasksprint.executor.futures import Ticket
 from tasksprint.executor.outcomes import CallFailed, DiskFailed, RecordFailed
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.script_directory import ScriptDirectory
-from tasksprint.executor.runtime.unread_failures import UnreadFailures
+from tasksprint.executor.runtime.unread_failures import NOTE, UnreadFailures
 from tasksprint.legacy import outputs_0_6
 from tasksprint.sdk.machine_faults import is_out_of_space
 from tasksprint.submitter.caller_job import End
@@ -85,12 +85,22 @@ class ReturnedFiles:
             pieces = await results.of_one_attempt(end, [FILES, *keys]) if with_files else {}
         if not pieces:
             return Arrival(), (await results.of_one_attempt(end, keys)).get("value")
-        piece, _ = pieces[FILES], self._delivery
+        return await self._stage_piece(pieces[FILES]), pieces.get("value")
+
+    async def fetch_change(self, end: End, key: str = FILES) -> Arrival:
+        """Stage the change in a piece that belongs to no value. Raises ClusterError or OSError."""
+        return await self._stage_piece((await self._job.calls.results.of_one_attempt(end, [key]))[key])
+
+    async def _stage_piece(self, piece: Piece) -> Arrival:
+        _ = self._delivery
         if piece.path is None or not piece.is_file:
-            data = piece.read() if piece.is_file else a2b_base64(json.loads(piece.read()))
-            return self.stage(data), pieces.get("value")
+            return self.stage(piece.read() if piece.is_file else a2b_base64(json.loads(piece.read())))
         try:
-            return await asyncio.to_thread(self.stage, str(piece.path)), pieces.get("value")
+            try:
+                staging = asyncio.get_running_loop().run_in_executor(None, self.stage, str(piece.path))
+            except RuntimeError:  # Thread pools stop before the script's exit handlers run.
+                return self.stage(str(piece.path))
+            return await staging
         finally:
             piece.path.unlink()
 
@@ -105,7 +115,13 @@ class ReturnedFiles:
             return Arrival(fault=fault)
 
     def commit(
-        self, arrival: Arrival, call: object, result: Result | None = None, *, may_be_passed: bool = False
+        self,
+        arrival: Arrival,
+        call: object,
+        result: Result | None = None,
+        *,
+        may_be_passed: bool = False,
+        note: str = NOTE,
     ) -> Exception | None:
         """Apply a call's change, and record its `result` with it. Return the exception for its future if that fails."""
         try:
@@ -115,7 +131,7 @@ class ReturnedFiles:
                 with self._recording(result, arrival.pack) as before_writing:
                     self._commit(arrival.staged, str(call), before_writing, may_be_passed=may_be_passed)
         except (OSError, ValueError, Refused) as fault:
-            self.failures.add(error := _failure(str(call), fault), call)
+            self.failures.add(error := _failure(str(call), fault), call, note)
             return error
         finally:
             _remove(arrival.pack)

@@ -283,6 +283,8 @@ class VirtualChild:
     def terminate(self) -> None:
         self._process.signal(signal.SIGTERM)
 
+    def spare_group(self, *, spares: bool = True) -> None: ...
+
     def end_by(self, at_s: float | None) -> None:
         """Kill the program at time `at_s`, even if its parent is paused then. None cancels the deadline."""
         self._ends_s = at_s

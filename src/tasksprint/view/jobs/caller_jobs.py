@@ -36,7 +36,7 @@ from tasksprint.view.operations import (
 from tasksprint.view.results import result_cache
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, DONE, OPEN, CallerSession, JobState, Task
-from tasksprint.view.tasks import attempts, declines, dependencies, tasks
+from tasksprint.view.tasks import attempts, declines, dependencies, tasks, vote_tally
 from tasksprint.view.vocabulary import CALLER_GONE
 
 # The maximum number of deferred Release actions, with which an Executor gives up results, that are applied per log
@@ -243,6 +243,12 @@ def assigned(state: ClusterState, job: JobState) -> list[int]:
     """Return the numbers of the unfinished calls that are running or queued on a client."""
     clients = (state.clients[client_id] for client_id in job.clients if client_id in state.clients)
     return sorted({task for client in clients for task in client.attempts.get(job.number, ()) if task in job.open})
+
+
+def clients_of(state: ClusterState, job: JobState) -> dict[str, list[str]]:
+    clients = (state.clients[name] for name in job.clients if name in state.live_clients)
+    able = (each for each in clients if each.draining is None and not vote_tally.is_distrusted(each))
+    return {each.id: list(each.labels) for each in able}
 
 
 def caller_gone(state: ClusterState, operation: CallerGone) -> None:

@@ -1,0 +1,168 @@
+"""What workers do after their last call, and what becomes of the programs that calls have left running."""
+
+import atexit
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from multiprocessing import resource_tracker
+from pathlib import Path
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+from tests.waiting import wait_until
+
+from tasksprint import Executor
+
+
+@pytest.fixture(scope="module", params=["namespaces", "no namespaces"])
+def remote(request, tmp_path_factory):
+    folder, has_namespaces = tmp_path_factory.mktemp("cluster"), request.param == "namespaces"
+    hidden = [tmp_path_factory.getbasetemp()]
+    with isolated_cluster(folder, hidden=hidden, has_namespaces=has_namespaces) as started:
+        if not started.isolation.hides_files:
+            pytest.skip("this machine allows no mount namespaces, so the clients share the test's files")
+        yield started.options
+
+
+@pytest.fixture(autouse=True)
+def in_new_directory(tmp_path, monkeypatch):
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+
+
+def read(path):
+    return Path(path).read_text()
+
+
+logs = []
+
+
+def open_log():
+    logs.append(open("log", "a"))
+
+
+def log(line, *, flush=False):
+    print(line, file=logs[0], flush=flush)
+
+
+def write_later(seconds, path):
+    threading.Timer(seconds, Path(path).write_text, ["saved"]).start()
+
+
+def write_at_exit(path, size=1):
+    atexit.register(Path(path).write_text, "x" * size)
+
+
+def start(line):
+    return os.system(f"({line}) </dev/null >/dev/null 2>&1 &")
+
+
+def test_the_last_lines_of_every_worker_arrive(remote):
+    with Executor(initializer=open_log, max_tasks_per_child=2, **remote) as ex:
+        for number in range(5):
+            ex.submit(log, number, flush=number == 2).result()
+    assert sorted(read("log").split()) == list("01234")
+
+
+@pytest.mark.slow
+def test_the_files_of_threads_exit_handlers_and_programs_arrive(remote):
+    with Executor(**remote) as ex:
+        ex.submit(write_later, 0.5, "thread")
+        ex.submit(write_at_exit, "handler", 3_000_000)
+        ex.submit(start, "sleep 1; echo saved > program")
+    assert (read("thread"), len(read("handler")), read("program")) == ("saved", 3_000_000, "saved\n")
+
+
+@pytest.mark.slow
+def test_shutdown_waits_for_a_long_thread(remote):
+    with Executor(**remote) as ex:
+        ex.submit(write_later, 11.5, "thread")
+    assert read("thread") == "saved"
+
+
+class Book:
+    def __init__(self):
+        self.file = open("book", "a")
+
+    def add(self, line):
+        print(line, file=self.file)
+
+
+@pytest.mark.slow
+def test_the_open_file_of_an_actor_arrives(remote):
+    with Executor(**remote) as ex:
+        ex.actor(Book).add("dropped").result()
+        (kept := ex.actor(Book)).add("kept").result()
+    assert kept and sorted(read("book").split()) == ["dropped", "kept"]
+
+
+@pytest.mark.slow
+def test_the_end_of_a_script_waits_like_shutdown(remote):
+    Path("main.py").write_text(f"""if True:
+        import atexit, pathlib, tasksprint
+        ex = tasksprint.Executor(**{ {name: str(value) for name, value in remote.items()}!r})
+        ex.submit(lambda: atexit.register(pathlib.Path("out").write_text, "x" * 3_000_000) and None)
+    """)
+    subprocess.run([sys.executable, "main.py"], check=True, timeout=60)
+    assert len(read("out")) == 3_000_000
+
+
+@pytest.mark.slow
+def test_a_helper_that_waits_for_the_end_of_the_worker_takes_no_time(remote):
+    with Executor(**remote) as ex:
+        ex.submit(lambda: resource_tracker.ensure_running()).result()
+        began_s = time.monotonic()
+    assert time.monotonic() - began_s < 5
+
+
+@pytest.mark.slow
+def test_a_server_is_no_error(remote):
+    with Executor(**remote) as ex:
+        ex.submit(start, "echo ready > state; sleep 100")
+    assert read("state") == "ready\n"
+
+
+@pytest.mark.parametrize("line", ["sleep 100 > out", "while true; do echo >> out; sleep 0.3; done"])
+@pytest.mark.slow
+def test_a_program_that_keeps_writing_is_an_error(remote, line):
+    with pytest.raises(RuntimeError, match="was still writing 'out' after 10 s"), Executor(**remote) as ex:
+        ex.submit(start, line)
+    assert os.path.exists("out")
+
+
+@pytest.mark.slow
+def test_a_worker_that_dies_at_its_end_is_an_error(remote):
+    with pytest.raises(RuntimeError, match="has died before it had ended"), Executor(**remote) as ex:
+        ex.submit(lambda: atexit.register(os._exit, 1) and None)
+
+
+@pytest.mark.slow
+def test_a_named_local_executor_waits_for_threads_and_files():
+    with Executor(1, name="scan", folder="../data", initializer=open_log) as ex:
+        ex.submit(log, "line")
+        ex.submit(write_later, 0.5, "thread")
+    assert (read("log"), read("thread")) == ("line\n", "saved")
+
+
+def start_server():
+    return os.posix_spawnp("sleep", ["sleep", "60"], os.environ)
+
+
+def is_running(pid):
+    return os.path.exists(f"/proc/{pid}/exe")
+
+
+@pytest.mark.parametrize("is_interrupted", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_program_outlives_a_local_executor_unless_that_is_interrupted(is_interrupted):
+    ex = Executor(1)
+    server = ex.submit(start_server).result()
+    ex.__exit__(*((KeyboardInterrupt, KeyboardInterrupt(), None) if is_interrupted else (None,) * 3))
+    if is_interrupted:
+        wait_until(lambda: not is_running(server))
+    else:
+        with Executor(1) as ex:
+            assert ex.submit(is_running, server).result()
+        os.kill(server, signal.SIGKILL)
