@@ -27,7 +27,7 @@ from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
 from tasksprint.trees.private_copy import Tree, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
-from tasksprint.trees.scope import Scope, is_below_any
+from tasksprint.trees.scope import Scope, is_below_any, parents
 from tasksprint.trees.site import Site
 from tasksprint.trees.stranded import inodes_above
 from tasksprint.trees.verdict import is_machines, verdict_on
@@ -67,6 +67,7 @@ class CallDirectory:
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
         self._has_discarded = False
+        self._pinned: set[str] = set()  # The paths that other programs are using, which must stay as they are.
         self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
         self._settle()
 
@@ -126,8 +127,10 @@ class CallDirectory:
     def _move(self, tree: Tree, intact: Mapping[str, int], spared: Iterable[str] = ()) -> None:
         entries = self._copy.entries
         paths = {path for path in tree.suspects(self._tree) | self._stale if tree.get(path) != entries.get(path)}
-        self._stale = paths.intersection(spared)
+        self._stale = paths.intersection(spared) | (paths & self._pinned)
         self._tree = tree
+        if self._pinned:
+            intact = {path: size for path, size in intact.items() if path not in self._pinned}
         if paths := (paths - self._stale) | intact.keys():
             with self._changing():
                 self._open()
@@ -269,6 +272,27 @@ class CallDirectory:
             self._move(self._tree, {each.path: each.intact for each in others if each.path not in copy.foreign})
             return self._settle()
 
+    def linger(self) -> bool:
+        """Leave the change that `write_change` has just packed until the next `show`, for whatever is still running.
+
+        Return False if the call has done more than that, so that `undo` is needed.
+        """
+        if (found := self._last) is None:  # All that there is has happened since.
+            return not self.guard.violation
+        if len(found.found) != len(self._edits) or found.misused or self.guard.violation:
+            return False
+        with self._unguarded():
+            self._hold()
+            now_ns, tree, later = self._site.now_ns(), self._tree, Events()
+            entries = {self.scope.absolute(each.path): after(each.seen, each, now_ns) for each in self._edits}
+            self._copy.assume(entries)
+            self._copy.watch(entries)
+            self._tree, self._shown = Tree(tree.layers, tree.top | entries, tree.packs), None
+            is_complete = self._copy.watcher.take(later)
+            self._settle()
+            self._events, self._is_complete = later, self._is_complete and is_complete
+        return True
+
     def forget_steps(self) -> None:
         """Take back all that an actor has done, because its object is about to be replaced."""
         self.undo()
@@ -290,7 +314,7 @@ class CallDirectory:
             self._drain(spared)
         return size, bool(damaged)
 
-    # --- The end of the process ---
+    # --- Threads and programs that outlast their call ---
 
     def inside(self, path: str) -> str:
         """Return the path in the tree that a process has opened under this one, or "" if calls cannot change it."""
@@ -301,6 +325,15 @@ class CallDirectory:
     def note_append(self, path: str) -> None:
         if self.inside(path):
             self.guard.note(path, comparison.APPENDED)
+
+    def pin(self, opened: Iterable[str]) -> None:
+        """Leave the paths that other programs have opened alone from now on. They could not follow a replacement."""
+        paths = set(filter(None, map(self.inside, opened)))
+        self._pinned = paths.union(*map(parents, paths))
+
+    def suspect_all(self) -> None:
+        """Have the next comparison walk the copy, because events may have been discarded with the worker's own."""
+        self._is_complete = False
 
     def stamps(self) -> dict[str, object]:
         """Return something for each changed path that is different after a further change."""
@@ -318,7 +351,7 @@ class CallDirectory:
 
     def _compare(self) -> Comparison:
         self._is_complete &= self._copy.watcher.take(self._events)
-        for path in self._own.held:  # Another thread may have written while the worker has discarded its own events.
+        for path in (*self._own.held, *self._pinned):  # It may have changed while the worker discarded its own events.
             self._events.setdefault(path, 0)
         for path in self._own.mapped:
             self._events[path] |= comparison.MAPPED

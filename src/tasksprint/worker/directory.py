@@ -61,6 +61,9 @@ class ScriptDirectory:
         self._has_path = False  # Whether a pickle of the task may contain a path into the directory.
         self._of_globals: tuple[str, str] | None = None
         self._last_change: LastChange | None = None
+        self._is_packed = False  # Whether the running call has returned its change.
+        self._lingers = False  # Whether the copy still has the change of the last call,
+        self._request: Request | None = None  # which has had this version.
         self._last_task = 0  # The latest task that has run the user's code to its end.
         self.is_in_place = self._stays(request)
         os.umask(scope.umask)
@@ -145,7 +148,7 @@ class ScriptDirectory:
 
     def show(self, request: Request | None) -> bool:
         """Move to the task's version. Return whether files that the process may have loaded were damaged."""
-        self._has_path, self._inherited = False, []
+        self._has_path, self._inherited, self._lingers, self._request = False, [], False, request
         self.follow_restore()
         if request is None or "layers" not in request or (self.is_in_place and not request.get("is_view")):
             return False
@@ -201,6 +204,10 @@ class ScriptDirectory:
             return
         if self.is_in_place:
             os.chdir(copy.local(self.scope.here))
+        if self._lingers:  # This is a further call of the same task.
+            has_path = self._has_path
+            self.show(self._request)
+            self._has_path = has_path
         with self._work.using_disk("prepare the copy of the script's directory"):
             copy.begin()
         copy.guard.is_on = True
@@ -210,7 +217,7 @@ class ScriptDirectory:
 
     def packed(self, memory_bytes: int, *, has_times: bool = True) -> bytes | File:
         """Return the pack of the running call's change. It is the task's file FILES if it exceeds `memory_bytes`."""
-        self._change = self._pack(FILES, memory_bytes, has_times=has_times)
+        self._change, self._is_packed = self._pack(FILES, memory_bytes, has_times=has_times), True
         return self._change
 
     def _pack(self, name: str, memory_bytes: int, *, has_times: bool = True) -> bytes | File:
@@ -268,9 +275,13 @@ class ScriptDirectory:
         if (copy := self.copy) is None:
             return
         copy.guard.is_on, self._last_task = has_more, self._work.task
+        is_packed, self._is_packed = self._is_packed, False
         if copy.is_touched():
             with self._work.using_disk("restore the copy of the script's directory"):
-                copy.undo()
+                is_needed = self._last_change is not None and self._last_change.after_call(has_more=has_more)
+                self._lingers = is_packed and is_needed and copy.linger()
+                if not self._lingers:
+                    copy.undo()
         copy.guard.reset()
         if self.is_in_place:
             os.chdir(self.scope.here)
@@ -283,6 +294,8 @@ class ScriptDirectory:
             return {}
         pieces = self.pieces(self.packed(LOGGED_BYTES // 2))
         with self._work.using_disk("update the copy of the script's directory"):
+            if self._last_change is not None:
+                self._last_change.after_call(has_more=True)
             self.copy.keep(self._work.task)
         return pieces
 

@@ -4,8 +4,10 @@ That holds however the worker ends, be it after `max_tasks_per_child`, with its 
 `wire.worker_ends` says how the script gets the change.
 """
 
+import atexit
 import fcntl
 import os
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -32,9 +34,24 @@ class LastChange:
         """Create this before any of the user's code runs."""
         self._copy, self._folder = copy, f"{job_folder}/{ENDS}"
         self._own_pipes = left_programs.pipes_of([os.getpid()])
+        self._handlers = atexit._ncallbacks()
+        self._forks = left_programs.fork_mark()  # As it was when no program was running.
+        self._was_busy = False  # Whether a thread or a program has outlasted a call.
 
-    def programs(self) -> list[int]:
-        return left_programs.running(self._copy.prefix, in_namespace=bool(self._copy.mounted))
+    def after_call(self, *, has_more: bool) -> bool:
+        """Return whether a thread, a program or an exit handler may still need the files that a call has written."""
+        programs = self._programs()
+        self._copy.pin(path for pid in programs for path in left_programs.used_by(pid))
+        is_busy = bool(programs) or _has_threads()
+        self._was_busy |= is_busy
+        return is_busy or (not has_more and atexit._ncallbacks() > self._handlers)
+
+    def _programs(self) -> list[int]:
+        if (forks := left_programs.fork_mark()) is not None and forks == self._forks:
+            return []
+        found = left_programs.running(self._copy.prefix, in_namespace=bool(self._copy.mounted))
+        self._forks = None if found else forks
+        return found
 
     @contextmanager
     def collected(self, change: int) -> Iterator[None]:
@@ -46,24 +63,27 @@ class LastChange:
             for each in left_programs.written_by(os.getpid()):
                 if each.appends:
                     copy.note_append(each.path)
+            was_busy = self._was_busy or _has_threads() or bool(self._programs())
             copy.guard.is_on = True
             yield
             copy.guard.is_on = False
             try:
                 error.text = self._wait_for_programs(host)
-                self._store(path, change | END_BIT)
+                if was_busy:
+                    copy.suspect_all()
+                store_pack(path + CHANGE, lambda stream: copy.write_change(stream, change | END_BIT))
             except (OSError, ValueError) as fault:
                 error.text = FAILED.format(host, fault)
 
     def _wait_for_programs(self, host: str) -> str:
         """Return the error if one is still writing in the end."""
-        if not (programs := self.programs()):
+        if not (programs := self._programs()):
             return ""
         left_programs.close_pipes(left_programs.pipes_of(programs) - self._own_pipes)
         if self._have_ended(PROGRAMS_S - QUIET_S):
             return ""
         before = self._copy.stamps()
-        if self._have_ended(QUIET_S) or not (programs := self.programs()):
+        if self._have_ended(QUIET_S) or not (programs := self._programs()):
             return ""
         after, copy = self._copy.stamps(), self._copy
         paths = [(pid, copy.inside(each.path)) for pid in programs for each in left_programs.written_by(pid)]
@@ -75,13 +95,14 @@ class LastChange:
 
     def _have_ended(self, limit_s: float) -> bool:
         until_s, pause_s = time.monotonic() + limit_s, POLL_S
-        while (is_running := bool(self.programs())) and time.monotonic() < until_s:
+        while (is_running := bool(self._programs())) and time.monotonic() < until_s:
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_MAX_S)
         return not is_running
 
-    def _store(self, path: str, change: int) -> None:
-        store_pack(path + CHANGE, lambda stream: self._copy.write_change(stream, change))
+
+def _has_threads() -> bool:
+    return threading.active_count() > 1 and sum(not each.daemon for each in threading.enumerate()) > 1
 
 
 def store_pack(path: str, write: Callable[[Callable[[int], IO[bytes]]], None]) -> None:

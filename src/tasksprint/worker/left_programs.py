@@ -1,6 +1,7 @@
 """The programs that calls have started and left running. Only Linux can list them."""
 
 import os
+import resource
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
@@ -19,6 +20,15 @@ class Written(NamedTuple):
 def may_be_in_group() -> bool:
     """Return whether another process may be running in this one's process group."""
     return sys.platform != "linux" or bool(running())
+
+
+def fork_mark() -> object:
+    """Return None if this process has a child, and otherwise a value that changes when it has had another."""
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt
+    return None
 
 
 def running(folder: str = "", *, in_namespace: bool = False) -> list[int]:
@@ -57,6 +67,13 @@ def written_by(pid: int) -> list[Written]:
         if target.startswith("/") and flags & os.O_ACCMODE != os.O_RDONLY and not target.endswith(" (deleted)"):
             found.append(Written(target, bool(flags & os.O_APPEND)))
     return found
+
+
+def used_by(pid: int) -> list[str]:
+    """Return the working directory of a process, and the files that it has open for writing."""
+    with suppress(OSError):
+        return [os.readlink(f"/proc/{pid}/cwd"), *(each.path for each in written_by(pid))]
+    return []
 
 
 def pipes_of(pids: Iterable[int]) -> set[str]:

@@ -76,6 +76,37 @@ def test_the_files_of_threads_exit_handlers_and_programs_arrive(remote):
     assert (read("thread"), len(read("handler")), read("program")) == ("saved", 3_000_000, "saved\n")
 
 
+def begin_in_folder(name, how):
+    os.mkdir(name)
+    Path(name, "state").write_text("begun")
+    if how == "thread":
+        write_later(0.5, f"{name}/state")
+    else:
+        atexit.register(Path(name, "state").write_text, "saved")
+
+
+@pytest.mark.parametrize("how", ["thread", "handler"])
+@pytest.mark.slow
+def test_the_end_finds_the_files_of_the_last_call(remote, how):
+    with Executor(**remote) as ex:
+        ex.submit(begin_in_folder, "run", how).result()
+        time.sleep(1)
+    assert read("run/state") == "saved"
+
+
+def start_writer(number):
+    os.mkdir(f"run-{number}")
+    with open(f"run-{number}/out", "w") as out:
+        logs.append(subprocess.Popen("echo a; sleep 1; echo b", shell=True, stdout=out))
+
+
+@pytest.mark.slow
+def test_a_program_keeps_its_file_during_later_calls(remote):
+    with Executor(**remote) as ex:
+        list(ex.map(start_writer, range(12)))
+    assert [read(f"run-{number}/out") for number in range(12)] == ["a\nb\n"] * 12
+
+
 @pytest.mark.slow
 def test_shutdown_waits_for_a_long_thread(remote):
     with Executor(**remote) as ex:
