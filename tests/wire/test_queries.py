@@ -25,6 +25,7 @@ WIRE_FORMS = {
     "step:ab:7": queries.FailedStep("ab", 7),
     "unsafe:ab:3": queries.UnsafeUploads("ab", 3),
     "assigned:ab": queries.AssignedTasks("ab"),
+    "clients:ab": queries.JobClients("ab"),
     "actors:ab:7": queries.ListActors("ab", 7),
 }
 

@@ -67,6 +67,7 @@ class CallDirectory:
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
         self._has_discarded = False
+        self._is_complete = False  # Whether the events tell all that has changed.
         self._pinned: set[str] = set()  # The paths that other programs are using, which must stay as they are.
         self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
         self._settle()
@@ -367,7 +368,7 @@ class CallDirectory:
     def _settle(self) -> None:
         self._drain(())
         self.guard.reset()
-        self._is_complete: bool = self._copy.watcher.is_exact
+        self._is_complete = self._copy.watcher.is_exact
         self._since_ns = self._site.now_ns()
         self._last, self._edits, self._own.setup = None, [], {}
 
