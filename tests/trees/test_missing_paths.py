@@ -105,7 +105,7 @@ def test_without_namespaces_a_file_is_not_said_to_be_missing(new_script):
     worker, layers = Worker(script := new_script()), script.layers()
     os.remove("a")  # The path leads nowhere, as on another machine.
     with pytest.raises(RuntimeError, match="use relative paths"):
-        worker.run(lambda: os.path.exists(script.here / "a"), layers)
+        script.apply(worker.run(lambda: os.path.exists(script.here / "a"), layers)[1])
 
 
 class Options:

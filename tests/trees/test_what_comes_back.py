@@ -126,8 +126,8 @@ def test_the_error_for_a_shared_database_suggests_an_actor_or_a_server(new_scrip
 
 @in_child
 def test_a_file_that_was_not_sent_is_not_overwritten(new_script):
-    write(".", {".hidden": "old"})
-    (change,) = at_once(script := new_script(), lambda: write(".", {".hidden": "other"}))
+    write(".", {".env": "secret"})
+    (change,) = at_once(script := new_script(), lambda: write(".", {".env": "other"}))
     with pytest.raises(Conflict, match="which it has not seen"):
         script.apply(change)
 
@@ -245,3 +245,28 @@ def test_a_later_script_completes_an_append_once(new_script, written):
     append("log", written)
     script.delivery.commit(script.delivery.repeated(script.delivery.stage(Pack(change)), {"log": 3}), "call 1")
     assert (os.listdir(), Path("log").read_text()) == (["log"], "oldnew")
+
+
+@in_child
+def test_a_write_at_an_offset_beyond_the_end_is_no_append(new_script):
+    def fill(offset):
+        with open("table", "r+b") as file:
+            file.seek(offset)
+            file.write(b"xx")
+
+    write(".", {"table": "HEAD"})
+    first, second = at_once(script := new_script(), lambda: fill(4), lambda: fill(6))
+    script.apply(first)
+    with pytest.raises(FileExistsError, match="has changed 'table'"):
+        script.apply(second)
+
+
+@in_child
+def test_a_program_appends_to_a_new_file_also_after_touching_it(new_script):
+    def add():
+        Path("log").touch()
+        subprocess.run(["tee", "-a", "log"], input=os.urandom(1).hex().encode(), stdout=subprocess.DEVNULL, check=True)
+
+    for each in at_once(script := new_script(), add, add, add):
+        script.apply(each)
+    assert len(Path("log").read_text()) == 6

@@ -76,9 +76,7 @@ def test_only_a_link_that_leads_out_is_replaced_by_its_target(new_script):
     tree = new_script().tree()
     assert {path: each.kind for path, each in tree.items()} == {
         "a": FILE, "in": LINK, "out": DIRECTORY, "out/b": FILE, "hidden": FILE, "dangling": LINK, "up": DIRECTORY,
-        ".env": FILE,
     }  # fmt: skip
-    assert tree["hidden"].blobs and not tree[".env"].blobs
     assert tree["up"].unsent == entries.CYCLE
 
 

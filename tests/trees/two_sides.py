@@ -63,6 +63,7 @@ class Worker:
         _, (kernel, device, inode), *rest = sharing.marks_of([str(script.here)])[0]
         scope = script.scope._replace(marks=[(str(script.here), (kernel, device, inode + 1), *rest)])
         self.copy = CallDirectory(scope, str(script.folder / "machine"), script.layers(), may_mount=may_mount)
+        self.copy.observe()
 
     def run(self, call, layers=None):
         """Return what a call returns, and the pack of its change."""
@@ -70,23 +71,28 @@ class Worker:
         copy.show(layers or self._script.layers())
         os.chdir(copy.local(copy.scope.here))
         copy.begin()
-        copy.guard.is_on = True
+        copy.guard.resume()
+        copy.guard.misses.arguments = [call]
+        self.change = b""
         try:
-            value = call()
+            value = copy.guard.misses.result = call()
         finally:
-            copy.guard.is_on = False
+            copy.guard.pause()
             copy.write_change(lambda size: stream, 1)
             copy.undo()
+            self.change = stream.getvalue()
         return value, stream.getvalue()
 
     def call(self, call):
-        value, change = self.run(call)
-        self._script.apply(change)
-        return value
+        """Run a call and apply its change, whose error takes the place of the call's own."""
+        try:
+            return self.run(call)[0]
+        finally:
+            self._script.apply(self.change)
 
 
 def in_child(test):
-    """Run a test in a forked process, because a guard's audit hook and a namespace cannot be removed."""
+    """Run a test in a forked process, because the observer and a namespace cannot be removed."""
 
     @wraps(test)
     def run(*arguments, **named):

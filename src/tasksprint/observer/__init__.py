@@ -6,10 +6,12 @@ module. seccomp's own notifications would be quicker, but a signal makes the sys
 
 - `attach` starts the observer from the process that is to be observed, and `channel` connects the two.
 - `tracer` is the observer. `system_calls` has the filter, and `places` says which paths are left out.
-- `events` describes what it reports.
+- `events` describes what it reports, and `feed` hands that out. `muting` and `machinery` keep uses from it.
 
 Each path is stamped before the system call runs. The observer lives until the last process that it traces has ended. If
 it dies, the kernel kills them all, because their system calls would otherwise fail, and files would seem to be absent.
+
+The observer can also make a change of a path fail, and prepare for a rename.
 
 Being observed differs in three ways. A set-user-ID program gains no privilege and a debugger cannot attach, and both
 are reported. `io_uring`, whose requests no filter sees, is refused as in Docker. And an ignored signal can end an

@@ -17,6 +17,10 @@ if TYPE_CHECKING:
     from tasksprint.observer.tracer import Tracer
 
 SWITCH = "TASKSPRINT_OBSERVER"  # With the value "off", no process is observed.
+HINDERED = (
+    f"the call has started {{}}, which needs a privilege or traces other programs, but the files that it uses are "
+    f"observed: set {SWITCH}=off on {{}}, and list the inputs with Executor(files=[...])"
+)
 _READY = b"ready"
 
 
@@ -25,14 +29,19 @@ class Unavailable(Exception):
 
 
 def attach(places: Places) -> None:
-    """Have this process observed for the rest of its life, through `muting.channel`. Raises Unavailable."""
+    """Have this process observed for the rest of its life, through `muting.channel`. Raises Unavailable.
+
+    If it is observed already, the first `places` stay in force.
+    """
+    if muting.channel is not None:
+        return
     if os.environ.get(SWITCH) == "off":
         raise Unavailable(f"it has {SWITCH}=off")
     machine = MACHINES.get(os.uname().machine)
     if sys.platform != "linux" or machine is None or sys.maxsize < 1 << 32:
         raise Unavailable("that needs Linux on x86-64 or 64-bit ARM")
     try:
-        muting.channel = _attach(machine, places)
+        muting.begin(_attach(machine, places))
     except (OSError, ImportError) as error:
         raise Unavailable(f"it does not allow tracing a process ({error})") from None
 

@@ -8,11 +8,15 @@ from typing import NamedTuple
 
 # The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
 # followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.
-TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED = (1 << bit for bit in range(9))
-WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED
+# ALTERED stands for setting the mode or the times.
+TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED, ALTERED = (1 << bit for bit in range(10))
+WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED | ALTERED
 # Further events. PACKAGE has the name of an installed top-level module that a program has opened, and HINDERED the path
-# of a program that cannot work while it is observed. BLIND says why uses may have been missed.
-PACKAGE, HINDERED, BLIND = (1 << bit for bit in range(9, 12))
+# of a program that cannot work while it is observed. BLIND says why uses may have been missed. SEARCHED has a
+# path in a system's directory of programs that a program has tested, as a shell does before it starts one.
+PACKAGE, HINDERED, BLIND, SEARCHED = (1 << bit for bit in range(10, 14))
+# Libraries start these programs only to look around.
+PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
 
 # With these flags, which have no effect on reading a file, `open` does not stop. That saves most of its time.
 UNOBSERVED = os.O_DSYNC | os.O_ASYNC | os.O_NOCTTY
@@ -43,6 +47,7 @@ class Event(NamedTuple):
     stamp: Stamp | None = None  # None if the path was absent.
     is_of_program: bool = False  # Whether another process than the observed one has made it.
     names: list[bytes] | None = None  # The entries of a directory that was listed.
+    is_relative: bool = False  # Whether the system call had a path that starts with "..".
 
 
 def stamp_of(path: bytes) -> Stamp | None:

@@ -5,14 +5,14 @@ import os
 import struct
 from ctypes import addressof, c_long, c_void_p
 
-from tasksprint.observer.system_calls import INSTRUCTION_BYTES, Machine, filter_for
+from tasksprint.observer.system_calls import INSTRUCTION_BYTES, MACHINES, Machine, filter_for
 
-CONTINUE, LISTEN, _GET_REGISTERS, _SEIZE = 7, 0x4208, 0x4204, 0x4206
+CONTINUE, LISTEN, _GET_REGISTERS, _SET_REGISTERS, _SEIZE = 7, 0x4208, 0x4204, 0x4205, 0x4206
 EVENT_SECCOMP, EVENT_STOP = 7, 128
 WAIT_FOR_ALL = 0x40000000
 # Stop at the filter's request, follow forks, vforks and threads, and kill them all if the tracer dies.
 _OPTIONS = 0x80 | 0x2 | 0x4 | 0x8 | 0x100000
-_GENERAL_REGISTERS = 1
+_GENERAL_REGISTERS, _ARM_SYSTEM_CALL = 1, 0x404
 _SET_NAME, _SET_NO_NEW_PRIVILEGES, _SET_TRACER = 15, 38, 0x59616D61
 _SET_FILTER, _FOR_ALL_THREADS, _KEEP_SPECULATION = 1, 1, 4
 _FIRST_BYTES, _PATH_BYTES = 256, 4_096
@@ -55,6 +55,7 @@ class Reader:
     """Reads the registers and the memory of stopped threads. Its methods raise OSError."""
 
     def __init__(self, machine: Machine) -> None:
+        self._machine = machine
         self._registers = (ctypes.c_uint64 * machine.register_count)()
         self._text = ctypes.create_string_buffer(_PATH_BYTES)
         self._size = ctypes.sizeof(self._registers)
@@ -67,6 +68,17 @@ class Reader:
         self._of_registers[1] = self._size
         _checked(ptrace(_GET_REGISTERS, thread, _GENERAL_REGISTERS, self._of_registers), "ptrace")
         return self._registers if self._of_registers[1] == self._size else None
+
+    def fail(self, thread: int, error: int) -> None:
+        """Skip the system call whose registers have just been read, and make it return an error."""
+        self._registers[self._machine.result_register] = -error
+        if self._machine is MACHINES["aarch64"]:
+            number = ctypes.c_int(-1)
+            described = (c_void_p * 2)(addressof(number), ctypes.sizeof(number))
+            _checked(ptrace(_SET_REGISTERS, thread, _ARM_SYSTEM_CALL, described), "ptrace")
+        else:
+            self._registers[self._machine.number_register] = -1
+        _checked(ptrace(_SET_REGISTERS, thread, _GENERAL_REGISTERS, self._of_registers), "ptrace")
 
     def memory(self, thread: int, address: int, size: int) -> bytes:
         """Return fewer bytes if the memory ends first."""

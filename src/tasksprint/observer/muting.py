@@ -11,12 +11,30 @@ if TYPE_CHECKING:
 # The words of the channel that say what is ignored: the system calls of a thread, and for good, each new process.
 MUTED, IGNORES_NEW = 5, 6
 channel: Channel | None = None  # It is set once this process is observed.
+_thread, _paused = 0, set[int]()
 
 
-def mute(thread: int) -> None:
-    """Ignore a thread and the programs that are started from now on, or with 0, nothing."""
+def begin(new: Channel) -> None:
+    """Take the channel of the observer that this thread has just started."""
+    global channel, _thread
+    channel, _thread = new, get_native_id()
+    _apply()
+
+
+def pause(reader: object) -> None:
+    """Ignore that thread, and the programs that are started, until each reader that has paused has resumed."""
+    _paused.add(id(reader))
+    _apply()
+
+
+def resume(reader: object) -> None:
+    _paused.discard(id(reader))
+    _apply()
+
+
+def _apply() -> None:
     if channel is not None:
-        channel.words[MUTED], channel.words[IGNORES_NEW] = thread, bool(thread)
+        channel.words[MUTED], channel.words[IGNORES_NEW] = (_thread, 1) if _paused else (0, 0)
 
 
 @contextmanager
@@ -32,6 +50,6 @@ def unobserved(*, with_programs: bool = False) -> Iterator[None]:
         yield
     finally:
         if mutes and words[MUTED] == get_native_id():
-            words[MUTED] = 0
+            words[MUTED] = _thread if _paused else 0
         if ignores:
-            words[IGNORES_NEW] = 0
+            words[IGNORES_NEW] = bool(_paused)

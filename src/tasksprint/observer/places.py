@@ -3,7 +3,7 @@
 import os
 import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 COUNTED, LEFT_OUT, OF_PACKAGES = range(3)
 _OF_SOFTWARE = ("bin", "etc", "lib", "lib32", "lib64", "libexec", "libx32", "sbin", "include", "share")
@@ -16,6 +16,7 @@ DATA_IN_SYSTEM = ("/dev/shm", "/run/media", "/run/secrets", f"/run/user/{os.getu
 _PACKAGES = re.compile(rb"/(?:site|dist)-packages(?:/|$)")
 # Bytecode, and the semaphores and heaps of `multiprocessing`.
 _TRANSIENT = re.compile(rb"/__pycache__(?:/|$)|^/dev/shm/(?:sem\.|pym-)")
+_OF_COPY = re.compile(rb"/work-\d+/(?:root|overlay/merged)/")  # A copy of the script's files. See `trees.site`.
 _OF_SQLITE = (b"-journal", b"-shm")  # A database has these beside it only while it is in use.
 
 
@@ -31,13 +32,17 @@ class Places:
         self._kinds = kinds = dict.fromkeys(_spellings(others), LEFT_OUT)
         kinds |= dict.fromkeys(_spellings([*DATA_IN_SYSTEM, *counted]), COUNTED)
         self._innermost = re.compile(b"(?:%b)(?=/|$)" % b"|".join(map(re.escape, sorted(kinds, key=len, reverse=True))))
+        # The observer calls these with its own copy of this object, as it was when the observer started.
+        self.is_protected: Callable[[bytes], bool] = lambda _: False  # Whether a change of the path is to fail.
+        self.before_renaming: Callable[[bytes], None] = lambda _: None
 
     def kind_of(self, path: bytes) -> int:
         if _TRANSIENT.search(path) or (path.endswith(_OF_SQLITE) and os.path.isfile(path.rpartition(b"-")[0])):
             return LEFT_OUT
         if _PACKAGES.search(path):
             return OF_PACKAGES
-        return self._kinds[found[0]] if (found := self._innermost.match(path)) else COUNTED
+        kind = self._kinds[found[0]] if (found := self._innermost.match(path)) else COUNTED
+        return COUNTED if kind == LEFT_OUT and _OF_COPY.search(path) else kind
 
 
 def package_in(path: bytes) -> bytes:

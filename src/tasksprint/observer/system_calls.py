@@ -5,6 +5,7 @@ import struct
 from typing import NamedTuple
 
 from tasksprint.observer.events import (
+    ALTERED,
     HINDERED,
     LISTED,
     MOVED,
@@ -14,7 +15,6 @@ from tasksprint.observer.events import (
     STARTED,
     TESTED,
     UNOBSERVED,
-    UPDATED,
 )
 
 BY_FLAGS, BY_STRUCTURE, BY_LENGTH = -1, -2, -3  # The use follows from the argument after the path.
@@ -43,11 +43,12 @@ class Machine(NamedTuple):
     register_count: int
     number_register: int
     argument_registers: tuple[int, ...]
+    result_register: int
 
 
 MACHINES = {
-    "x86_64": Machine(0, 0xC000003E, 317, 27, 15, (14, 13, 12, 7, 9, 8)),
-    "aarch64": Machine(1, 0xC00000B7, 277, 34, 8, (0, 1, 2, 3, 4, 5)),
+    "x86_64": Machine(0, 0xC000003E, 317, 27, 15, (14, 13, 12, 7, 9, 8), 10),
+    "aarch64": Machine(1, 0xC00000B7, 277, 34, 8, (0, 1, 2, 3, 4, 5), 0),
 }
 
 
@@ -92,10 +93,10 @@ CALLS = {
     "mkdirat": SystemCall(258, 34, _at(REPLACED)),
     "truncate": SystemCall(76, 45, _plain(BY_LENGTH)),
     "ftruncate": SystemCall(77, 46, (Operand(0, NONE, BY_LENGTH),)),
-    "chmod": SystemCall(90, NONE, _plain(UPDATED)),
-    "fchmodat": SystemCall(268, 53, _at(UPDATED)),
-    "fchmodat2": SystemCall(452, 452, _at(UPDATED)),
-    "utimensat": SystemCall(280, 88, _at(UPDATED)),
+    "chmod": SystemCall(90, NONE, _plain(ALTERED)),
+    "fchmodat": SystemCall(268, 53, _at(ALTERED)),
+    "fchmodat2": SystemCall(452, 452, _at(ALTERED)),
+    "utimensat": SystemCall(280, 88, _at(ALTERED)),
     "ptrace": SystemCall(101, 117, (Operand(NONE, NONE, HINDERED),)),
 }
 IO_URING_SETUP = 425

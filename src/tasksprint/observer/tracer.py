@@ -15,6 +15,7 @@ from tasksprint.observer.places import COUNTED, OF_PACKAGES, Places, package_in
 from tasksprint.observer.system_calls import BY_FLAGS, BY_LENGTH, BY_STRUCTURE, NONE, Machine, Operand
 
 _WORKING_DIRECTORY = -100 & 0xFFFFFFFF  # AT_FDCWD
+_GONE = b" (deleted)"
 _STOPPING = frozenset([signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU])
 # The system call fails too, or the thread has been killed, or the descriptor is not open.
 _HARMLESS = frozenset([errno.EFAULT, errno.ESRCH, errno.ENOENT])
@@ -70,46 +71,52 @@ class Tracer:
                 self._report(BLIND, b"it has started a program for another architecture", thread)
                 return
             arguments = [registers[each] for each in self._machine.argument_registers]
-            for operand in call.operands:
-                self._on_operand(thread, operand, arguments)
+            if any([self._on_operand(thread, operand, arguments) for operand in call.operands]):  # noqa: C419
+                self._reader.fail(thread, errno.EACCES)
+            elif call.operands[-1].use == events.MOVED:
+                self._places.before_renaming(self._path(thread, call.operands[0], arguments)[0])
         except OSError as error:
             if error.errno not in _HARMLESS:
                 self._report(BLIND, b"it has started a program that forbids reading its memory", thread)
 
-    def _on_operand(self, thread: int, operand: Operand, arguments: Sequence[int]) -> None:
+    def _on_operand(self, thread: int, operand: Operand, arguments: Sequence[int]) -> bool:
+        """Report one use of a path, and return whether it is forbidden."""
         if (use := operand.use) == HINDERED:
             self._report(HINDERED, os.readlink(b"/proc/%d/exe" % thread), thread)
-            return
-        if not (path := self._path(thread, operand, arguments)):
-            return
-        kind = self._places.kind_of(path)
-        if kind == OF_PACKAGES and use == BY_FLAGS and thread not in self._own:
+            return False
+        path, is_relative = self._path(thread, operand, arguments)
+        if not path:
+            return False
+        kind, is_of_program = self._places.kind_of(path), thread not in self._own
+        if kind == OF_PACKAGES and use == BY_FLAGS and is_of_program:
             self._on_package(path)
         if kind != COUNTED and use != STARTED:
-            return
+            if use == TESTED and is_of_program and path.rpartition(b"/")[0].endswith(b"bin"):
+                self._report(events.SEARCHED, path, thread)
+            return False
         if use < 0:
             use = self._use(thread, use, arguments[max(operand.folder, operand.path) + 1])
         if use == STARTED and _needs_privilege(path):
             self._report(HINDERED, path, thread)
-        self._report(use, path, thread)
+        self._report(use, path, thread, is_relative=is_relative)
+        return bool(use & events.WRITING) and self._places.is_protected(path)
 
-    def _path(self, thread: int, operand: Operand, arguments: Sequence[int]) -> bytes:
-        """Return the absolute path, or b"" for a pipe or the like."""
+    def _path(self, thread: int, operand: Operand, arguments: Sequence[int]) -> tuple[bytes, bool]:
+        """Return the absolute path, or b"" for a pipe or the like, and whether it has led up from where it began."""
         path = b"" if operand.path == NONE else self._reader.text(thread, arguments[operand.path])
+        is_relative = path.startswith((b"../", b"./../"))
         if not path.startswith(b"/"):
             folder = _WORKING_DIRECTORY if operand.folder == NONE else arguments[operand.folder] & 0xFFFFFFFF
             if folder == _WORKING_DIRECTORY and not path:
-                return b""
-            start = os.readlink(
-                b"/proc/%d/%b" % (thread, b"cwd" if folder == _WORKING_DIRECTORY else b"fd/%d" % folder)
-            )
-            if not start.startswith(b"/") or start.endswith(b" (deleted)"):
-                return b""
+                return b"", False
+            link = b"cwd" if folder == _WORKING_DIRECTORY else b"fd/%d" % folder
+            if not (start := os.readlink(b"/proc/%d/%b" % (thread, link))).startswith(b"/") or start.endswith(_GONE):
+                return b"", False
             path = b"%b/%b" % (start.rstrip(b"/"), path)
         if b"/.." in path:  # Above a link lies the parent of its target.
             before, step, after = (path + b"/").rpartition(b"/../")
             path = os.path.realpath(before + step) + b"/" + after if step else path
-        return os.path.normpath(b"/" + path.lstrip(b"/"))
+        return os.path.normpath(b"/" + path.lstrip(b"/")), is_relative
 
     def _use(self, thread: int, how: int, argument: int) -> int:
         if how == BY_LENGTH:
@@ -128,7 +135,7 @@ class Tracer:
             self._packages.add(name)
             self._channel.put((events.PACKAGE, name, None))
 
-    def _report(self, use: int, path: bytes, thread: int) -> None:
+    def _report(self, use: int, path: bytes, thread: int, *, is_relative: bool = False) -> None:
         if self._round != (latest := self._channel.words[ROUND]):
             self._round, self._reported = latest, set()
         if (key := (use, path, thread not in self._own)) in self._reported:
@@ -138,7 +145,7 @@ class Tracer:
         if use == LISTED:
             with suppress(OSError):
                 names = os.listdir(path)
-        self._channel.put((use, path, stamp and tuple(stamp), key[2], names))
+        self._channel.put((use, path, stamp and tuple(stamp), key[2], names, is_relative))
 
 
 def _needs_privilege(program: bytes) -> bool:

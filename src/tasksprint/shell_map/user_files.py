@@ -47,7 +47,8 @@ class UserFiles:
         self._job, self._uploads, self._is_own, here = job, uploads, is_own, os.getcwd()
         self.scope = Scope(here, (here,), umask=umask(), marks=sharing.marks_of([here]))
         self.room: dict[str, int] = {}
-        self._versions, self._delivery = Versions(self.scope, is_own, self, self.room), Delivery(self.scope)
+        self._versions = Versions(self.scope, is_own, self, self.room)
+        self._delivery = Delivery(self.scope, "name it in the command")
         self._marks: dict[str, list[sharing.Mark]] = {}
         self._in_use: weakref.WeakValueDictionary[object, Upload] = weakref.WeakValueDictionary()
         self._named: dict[object, tuple[str, Pack]] = {}

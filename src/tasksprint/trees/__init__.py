@@ -7,6 +7,7 @@ file. A *change* lists what one call has seen and what it has left at each path.
     survey -> versions  --- the layers of a tree (packs) --->  site, private_copy, same_path, guard
     delivery            <---------- a change (a pack) -------  comparison -> verdict
 
+A change also has what its call may have missed on its machine (`misses`), which the script judges (`stays_behind`).
 `scope` says which paths take part, and `sharing` and `recognition` whether a machine needs a copy at all.
 `call_directory` puts the worker's side together. The Executor and `tasksprint map` supply the transport.
 """

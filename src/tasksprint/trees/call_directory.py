@@ -19,9 +19,10 @@ from typing import IO
 
 from msgspec.structs import replace
 
+from tasksprint.observer.muting import unobserved
 from tasksprint.trees import comparison, databases, scripts_paths, watcher
 from tasksprint.trees.comparison import Comparison
-from tasksprint.trees.entries import APPEND, FILE, WRITE, Change, Edit, after, contents_of
+from tasksprint.trees.entries import ABSENT, APPEND, FILE, WRITE, Change, Edit, Miss, after, contents_of
 from tasksprint.trees.guard import Unavailable
 from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
@@ -29,7 +30,6 @@ from tasksprint.trees.private_copy import Tree, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import Scope, is_below_any, parents
 from tasksprint.trees.site import Site
-from tasksprint.trees.stranded import inodes_above
 from tasksprint.trees.verdict import is_machines, verdict_on
 from tasksprint.trees.watcher import Events
 
@@ -66,11 +66,15 @@ class CallDirectory:
         self._events: Events = {}
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
-        self._has_discarded = False
+        self._has_discarded = self._is_importing = False
         self._is_complete = False  # Whether the events tell all that has changed.
         self._pinned: set[str] = set()  # The paths that other programs are using, which must stay as they are.
         self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
         self._settle()
+
+    def observe(self, own: Sequence[str] = (), *, is_view: bool = False) -> None:
+        """Start the observer, which leaves out these directories too. Raises its Unavailable."""
+        self.guard.observe([*self._site.own, *own], is_view=is_view)
 
     def has(self, path: str) -> bool:
         """Return whether the copy has the contents of one of the script's paths."""
@@ -91,7 +95,7 @@ class CallDirectory:
         self._layers, shown = layers, (*layers, delivered)
         if shown == self._shown and not (earlier or self._stale or (self._copy.linked and self.is_touched())):
             return []
-        with self._unguarded():
+        with unobserved():
             packs, by_id = self._open(), {each.id: each for pack in earlier for each in pack.changes}
             changes = [each for each in by_id.values() if not any(each.id in pack.applied for pack in packs)]
             tree = Tree(packs, self._own.above(Tree(packs), delivered), [*self._own.packs, *earlier])
@@ -140,24 +144,24 @@ class CallDirectory:
     def begin(self) -> None:
         """What imports and the initializer have written travels with the next call's change, but stays afterwards."""
         if self._has_events():
-            with self._unguarded():
+            with unobserved():
                 self._own.add_setup(self._compare(), self._tree)
 
     @contextmanager
     def sparing(self, *, is_mirrored: bool = False) -> Iterator[None]:
         """Take back what an import in the block overwrites or deletes. The script's files have its effects already."""
-        if self.guard.importing is not None:
+        if self._is_importing:
             yield
             return
-        with self._unguarded():
+        with unobserved():
             before, notes = self._compare().found if self.is_touched() else {}, self.guard.notes()
-        self.guard.importing = importing = RepeatedImport(is_mirrored=is_mirrored)
+        self._is_importing = True
         try:
-            yield
+            with self.guard.setting_up(), self.guard.forgiving(RepeatedImport(is_mirrored=is_mirrored).does_without):
+                yield
         finally:
-            self.guard.importing = None
-            importing.end()
-            with self._unguarded():
+            self._is_importing = False
+            with unobserved():
                 found = self._compare().found if self.is_touched() else {}
                 changed = {path for path in {*before, *found} if before.get(path) != found.get(path)}
                 lost = {it for it in changed if it not in found or (found[it].how == WRITE and found[it].seen)}
@@ -178,7 +182,7 @@ class CallDirectory:
         edits = {self.scope.absolute(it.path): it for each in changes for it in each.edits}
         if own is not None:
             changes, packs = [*own.changes, *changes], [own, *packs]
-        with self._unguarded():
+        with unobserved():
             pending, tree = self._compare().found, Tree(before.layers, dict(before.top), [*before.packs, *packs])
             self._stack(tree, changes, checks=True)
             old = {path: self._copy.entries.get(path) for path in edits}
@@ -186,6 +190,8 @@ class CallDirectory:
             self._copy.make(tree, edits, {path: pending[path].intact for path in pending.keys() & edits.keys()})
             self._copy.assume(old)
             self._drain(pending.keys() - edits.keys())
+        others = (each for pack in packs if pack is not own for each in pack.changes)
+        self.guard.misses.adopted += [it for each in others for it in each.misses]
         for path, edit in edits.items():
             self._events[path] = watcher.MODIFY | (0 if edit.keeps_inode else watcher.REPLACED)
             self.guard.note(self.local(path), comparison.notes_of(edit))
@@ -195,12 +201,13 @@ class CallDirectory:
     def has_changes(self) -> bool:
         if not self.is_touched():
             return False
-        with self._unguarded():
+        with unobserved():
             found = self._compare()
-        return bool(found.found or found.misused or self.guard.violation)
+            misses = self.guard.misses.found()
+            return bool(found.found or self.guard.misused_among(found.misused) or self.guard.violation or misses)
 
     def has_appended(self) -> bool:
-        with self._unguarded():
+        with unobserved():
             return self.is_touched() and any(each.how == APPEND for each in self._compare().found.values())
 
     def write_change(self, stream: Callable[[int], IO[bytes]], number: int, *, has_times: bool = True) -> None:
@@ -210,7 +217,7 @@ class CallDirectory:
         """
         if not self.is_touched():
             return
-        with self._unguarded():
+        with unobserved():
             found = self._compare()
             if found.held.keys() - self._own.held:
                 gc.collect()  # A file that only garbage refers to is flushed now.
@@ -224,16 +231,17 @@ class CallDirectory:
             wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard, unchanged)
             if self.prefix and not refusal:
                 refusal = scripts_paths.refusal(found, wanted, self.prefix, self.scope)
-            stranded = self.guard.stranded()
-            if not (wanted or refusal or stranded or (discarded and not self._has_discarded)):
+            misses = self.guard.misses.found()
+            misses = misses if has_times else [each for each in misses if _is_same_everywhere(each)]
+            if not (wanted or refusal or misses or (discarded and not self._has_discarded)):
                 return
             self._has_discarded |= bool(discarded)
             size = ENTRY_BYTES + sum(2 * ENTRY_BYTES + (it.left.size - it.intact if it.left else 0) for it in wanted)
             writer = PackWriter(stream(size))
             self._edits = [] if refusal else [found.edit(each, self.scope.shown(each.path), writer) for each in wanted]
             self._mark_times(has_times=has_times)
-            outside = os.fsencode(discarded), os.fsencode(stranded), inodes_above(stranded)
-            writer.finish([Change(number, self._edits, refusal, *outside)])
+            machine = "" if not misses else os.uname().nodename if has_times else "the call's machine"
+            writer.finish([Change(number, self._edits, refusal, os.fsencode(discarded), misses, machine)])
 
     def _mark_times(self, *, has_times: bool) -> None:
         now_ns = self._site.now_ns()
@@ -246,7 +254,7 @@ class CallDirectory:
         """Take back what the call has done. A file that it has left open stays, so that later writes are not lost."""
         if not self.is_touched():
             return self.guard.reset()
-        with self._unguarded(), self._changing():
+        with unobserved(), self._changing():
             found, tree, own = self._hold(), self._tree, self._own
             changed = (it for it in found.found.values() if it.seen or not is_machines(it.path, self.scope, self._copy))
             intact = {each.path: 0 if each.path in own.setup else each.intact for each in changed}
@@ -258,7 +266,7 @@ class CallDirectory:
         """Keep the change that `write_change` has just packed, until a version has it."""
         if not self.is_touched():
             return self.guard.reset()
-        with self._unguarded():
+        with unobserved():
             found, now_ns, tree, copy = self._hold(), self._site.now_ns(), self._tree, self._copy
             entries = {self.scope.absolute(each.path): after(each.seen, each, now_ns) for each in self._edits}
             self._own.add_step(step, entries)
@@ -282,7 +290,7 @@ class CallDirectory:
             return not self.guard.violation
         if len(found.found) != len(self._edits) or found.misused or self.guard.violation:
             return False
-        with self._unguarded():
+        with unobserved():
             self._hold()
             now_ns, tree, later = self._site.now_ns(), self._tree, Events()
             entries = {self.scope.absolute(each.path): after(each.seen, each, now_ns) for each in self._edits}
@@ -308,7 +316,7 @@ class CallDirectory:
 
     def repair(self) -> tuple[int, bool]:
         """Restore the files whose contents have changed by themselves. Return the size read, and whether any had."""
-        with self._unguarded():
+        with unobserved():
             spared = {*self._compare().found, *self._own.paths}
             size, damaged = self._copy.verify(spared)
             self._move(self._tree, dict.fromkeys(damaged, 0), spared)
@@ -338,7 +346,7 @@ class CallDirectory:
 
     def stamps(self) -> dict[str, object]:
         """Return something for each changed path that is different after a further change."""
-        with self._unguarded():
+        with unobserved():
             return {path: each.left for path, each in self._compare().found.items() if self._copy.is_writable(path)}
 
     # --- Events ---
@@ -381,10 +389,7 @@ class CallDirectory:
             self.is_broken = True
             raise
 
-    @contextmanager
-    def _unguarded(self) -> Iterator[None]:
-        was_on, self.guard.is_on = self.guard.is_on, False
-        try:
-            yield
-        finally:
-            self.guard.is_on = was_on
+
+def _is_same_everywhere(miss: Miss) -> bool:
+    """The replicas of a quorum must agree, so they leave out what depends on their machines."""
+    return miss.kind == ABSENT and not miss.path.startswith(b"~")

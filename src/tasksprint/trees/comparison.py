@@ -153,7 +153,7 @@ class Comparison:
         flags = {it: each for it, each in self.open_files.flags(about).items() if each & os.O_ACCMODE != os.O_RDONLY}
         if flags:
             self.held[path] = list(flags)
-            notes |= APPENDED if all(each & os.O_APPEND for each in flags.values()) else 0
+            notes |= APPENDED if all(each & os.O_APPEND for each in flags.values()) else UPDATED
         keeps_inode = is_file and not kinds & watcher.REPLACED
         with self._opened(path, about) as descriptor:
             how = self._how(seen, left, descriptor, notes, keeps_inode=keeps_inode)
@@ -192,7 +192,9 @@ class Comparison:
             is_kept = left.size >= seen.size and starts_with(descriptor, seen.blobs)
         if is_kept and left.size == seen.size:
             return METADATA
-        return APPEND if is_kept and keeps_inode and left.size > seen.size else WRITE
+        # Without notes, the file was opened in an earlier call, or the machine has no observer.
+        may_be_append = notes & APPENDED or not notes & UPDATED
+        return APPEND if may_be_append and is_kept and keeps_inode and left.size > seen.size else WRITE
 
     @contextmanager
     def _opened(self, path: str, about: os.stat_result) -> Iterator[int]:

@@ -23,7 +23,7 @@ from tasksprint.trees.open_files import OpenFiles
 from tasksprint.trees.packs import Pack
 from tasksprint.trees.private_copy import kind_of, lstat
 from tasksprint.trees.scope import Scope, child_of, is_below_any, parent_of, parents
-from tasksprint.trees.stranded import STRANDED, is_stranded
+from tasksprint.trees.stays_behind import StaysBehind
 
 MALFORMED = "the list of its files is malformed"
 BeforeWriting = Callable[[dict[str, int]], None]
@@ -45,8 +45,9 @@ class Staged(NamedTuple):
 class Delivery:
     """`stage` may run in any thread, and the other methods in one at a time."""
 
-    def __init__(self, scope: Scope) -> None:
-        self._scope = scope
+    def __init__(self, scope: Scope, advice: str = "") -> None:
+        """`advice` says how to send a path, in place of `files=`."""
+        self._scope, self._stays_behind = scope, StaysBehind(scope, advice)
         self._temporaries: set[str] = set()
         self._conflicts = Conflicts(self._temporaries)
         self._swept: set[str] = set()
@@ -82,10 +83,9 @@ class Delivery:
         Each of `before_writing` first gets the size of each file to which something is about to be appended.
         """
         try:
-            if staged.change.refusal:
-                raise Refused(staged.change.refusal)
-            if (file := os.fsdecode(staged.change.stranded)) and is_stranded(file, staged.change.inodes):
-                raise Refused(STRANDED.format(file))
+            change = staged.change
+            if refusal := change.refusal or self._stays_behind.refusal(change.misses, change.machine):
+                raise Refused(refusal)
             due = self._conflicts.due(staged.steps, call, files := OpenFiles())
             for record in before_writing:
                 record({step.name: now.st_size if now else 0 for step, now in due if step.edit.how == APPEND})

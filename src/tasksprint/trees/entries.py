@@ -11,8 +11,9 @@ from tasksprint.limits import MIB
 
 FILE, DIRECTORY, LINK = 1, 2, 3
 # Why the contents of a file or a directory have not been sent.
-HOME, TOO_LARGE, FURTHER, NO_ROOM, NOT_LISTED, UNREADABLE, CYCLE, CREDENTIALS = range(1, 9)
+HOME, TOO_LARGE, FURTHER, NO_ROOM, NOT_LISTED, UNREADABLE, CYCLE = range(1, 8)
 WRITE, APPEND, METADATA = range(3)  # What a call has done to a path. WRITE stands for any new state, or none.
+ABSENT, FOLDER_ABSENT, NAMES, PROGRAM, FILE_LEFT, RETURNED = range(6)  # The kinds of `Miss`.
 
 # A file that is not sent has its name, size, mode and time in a copy, and starts with this.
 PLACEHOLDER = b"\xfe\x00\xfd TaskSprint has not sent the contents of this file.\n"
@@ -45,6 +46,22 @@ class Edit(Struct, array_like=True, gc=False):
     sets_time: bool = False  # Whether it has chosen the time in `left`, which is otherwise that of its last write.
 
 
+class Miss(Struct, array_like=True, omit_defaults=True, gc=False):
+    """Something that a call may have missed on its machine, or left there.
+
+    ABSENT is a path that it has looked for, FOLDER_ABSENT one in which it has failed to create a file, and NAMES a
+    directory outside the copy that it has listed. FILE_LEFT is a file that it has written there, and RETURNED a
+    temporary one whose name it has returned.
+    """
+
+    kind: int
+    path: bytes  # Like that of an edit, or with "~" for the home directory. For PROGRAM, the name.
+    unsent: int = 0  # Why the directory of an absent path is incomplete, if it is.
+    inodes: Sequence[int] = ()  # Those of the path and of some directories above it, to tell whether they are shared.
+    names: Sequence[bytes] = ()
+    count: int = 0  # The number of names, or how many levels above a file lies the directory that the call was given.
+
+
 class Change(Struct, array_like=True, gc=False):
     """All that one call has done to its directory."""
 
@@ -52,8 +69,8 @@ class Change(Struct, array_like=True, gc=False):
     edits: list[Edit]
     refusal: str = ""  # If the call has broken a rule, the text of its error. It then has no edits.
     discarded: bytes = b""  # The first new file outside the outputs that the call's worker has discarded.
-    stranded: bytes = b""  # A file that it has left in what may be a temporary directory of the script,
-    inodes: Sequence[int] = ()  # and the numbers of the directories above it.
+    misses: Sequence[Miss] = ()
+    machine: str = ""  # The name of the call's machine, if there are misses.
 
 
 def after(old: Entry | None, edit: Edit, now_ns: int) -> Entry | None:

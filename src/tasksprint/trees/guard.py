@@ -1,49 +1,36 @@
-"""Follows how a call's Python code uses paths: to learn the flags of `open`, and to stop it at missing files.
+"""Follows how a call uses paths, by the events of the observer: to learn the flags of `open`, and what it has missed.
 
-It relies on audit events (https://docs.python.org/3/library/audit_events.html), which other programs and most compiled
-libraries do not raise. Their reads are found afterwards, by `comparison`.
+A call is not stopped when it reads what its machine lacks. It fails afterwards, whatever it has returned or raised.
+Only a change of the machine's own files under the script's paths fails at once.
 """
 
-import errno
 import os
-import shlex
-import sys
-import types
-from collections.abc import Callable, Container, Sequence
-from contextlib import suppress
-from functools import wraps
-from pathlib import Path
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from tasksprint.basics import refusals
+from tasksprint.observer import events, machinery, muting
+from tasksprint.observer.attach import HINDERED, attach
+from tasksprint.observer.events import Event
+from tasksprint.observer.feed import Feed
+from tasksprint.observer.places import Places
 from tasksprint.trees import entries, same_path
-from tasksprint.trees.comparison import APPENDED, LOOKED, READ, REWRITTEN, UPDATED, WRITTEN
+from tasksprint.trees.comparison import APPENDED, READ, REWRITTEN, UPDATED, WRITTEN
 from tasksprint.trees.entries import DIRECTORY, FILE
+from tasksprint.trees.misses import Misses
 from tasksprint.trees.paths_in_values import absolute_paths_in, texts_in
-from tasksprint.trees.private_copy import PrivateCopy, lstat
-from tasksprint.trees.repeated_import import RepeatedImport
-from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parent_of, parents
-from tasksprint.trees.stranded import TemporaryFolders
+from tasksprint.trees.private_copy import PrivateCopy
+from tasksprint.trees.scope import Scope, is_below, is_below_any, parents
+from tasksprint.trees.stays_behind import FILES_ADVICE, REASONS
 
 SHALLOW_MAX = 1_000  # The search for a relative path looks at every call, but only at this many objects.
 NOTES_MAX = 100_000  # Beyond this, a call's reads are not noted.
-# These read the script's sources and list `sys.path` for their own purposes, and can do without.
-MACHINERY = ("importlib", "linecache", "tokenize", "pkgutil", "pkg_resources", "zipimport", "_frozen_importlib")
-CHANGING = ("os.rmdir", "os.chmod", "os.utime", "os.truncate")  # Their first argument is the path.
-GO_BETWEENS = ("tasksprint.trees", "pathlib")  # The search for who uses a path looks past these modules.
-# These tell whether an open file is empty, and raise no event. A function that has them counts as having asked.
-SIZE_QUERIES = frozenset({"tell", "fstat"})
-REASONS = {  # Each may have a gap for the guard's advice.
-    0: "it is a copy of a file that is not sent: {}",
-    entries.HOME: "the working directory is the home directory or lies above it, so it is not sent: {}",
-    entries.TOO_LARGE: "its directory has more than 1 GiB or 100,000 files, so that is not sent: {}",
-    entries.FURTHER: "the files have grown beyond the limit of what is sent: {}",
-    entries.NO_ROOM: "the files of earlier calls would fill a machine's disk: give the clients more space, or {}",
-    entries.NOT_LISTED: "it is in outputs=, but not in files=: {}",
-    entries.UNREADABLE: "it cannot be read on the script's machine",
-    entries.CYCLE: "it is a link to a directory that contains it: {}",
-    entries.CREDENTIALS: "credentials are sent only if they are named: {}",
-}
+_NOTES = {
+    events.READ: READ, events.STARTED: READ, events.APPENDED: APPENDED, events.APPENDED | events.READ: APPENDED,
+    events.UPDATED: UPDATED, events.UPDATED | events.READ: UPDATED | READ,
+    **dict.fromkeys((events.REPLACED, events.MOVED, events.REMOVED), REWRITTEN),
+}  # fmt: skip
 
 
 class Unavailable(RuntimeError):
@@ -54,36 +41,81 @@ class Unavailable(RuntimeError):
 
 
 class Guard:
-    """The guard of one copy. It acts while it `is_on`."""
+    """The guard of one copy. It acts between `resume` and `pause`, once the process is observed."""
 
-    def __init__(
-        self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], own: Sequence[str], *, is_overlay: bool
-    ) -> None:
-        """`own` has the directories that the worker itself uses."""
+    def __init__(self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], *, is_overlay: bool) -> None:
         self._scope, self._copy, self._mounted, self._is_overlay = scope, copy, mounted, is_overlay
-        self.is_on = False
-        self.advice = "name what the calls read in files=[...]"
+        self.advice = FILES_ADVICE
         self.unreadable: Sequence[str] = ()  # The script's paths that lead nowhere, or to other files.
         self.unwritable: Sequence[str] = ()
         self.exempt: Sequence[str] = ()  # The machine's own directories among those.
-        self.importing: RepeatedImport | None = None
-        self.violation = ""  # The first error that has been raised, which the call may have caught.
-        self.has_notes = False  # Whether there is a violation, or a path may have been written.
+        self.misses = Misses(scope, copy.prefix.__add__, self._reason_above)
+        self._feed: Feed | None = None
+        self._is_view = False
+        self._violation = self._lasting_violation = ""  # The latter is that of an import or of the initializer.
+        self._has_written = False
+        self._needed: set[str] = set()
         self._uses: dict[str, int] = {}
-        self._temporary = TemporaryFolders([*scope.roots, *own])
-        self._handlers: dict[str, Callable[..., None]] = {
-            "open": self._on_open, "os.listdir": self._on_list, "os.scandir": self._on_list,
-            "os.rename": self._on_rename, "os.remove": self._on_remove, "os.system": self._on_shell,
-            "subprocess.Popen": self._on_program, "sqlite3.connect": self._on_database,
-            "os.mkdir": self._on_mkdir, "tempfile.mkdtemp": self._on_mkdtemp,
-            **dict.fromkeys(CHANGING, self._on_change),
-        }  # fmt: skip
-        _guards.append(self)
-        if len(_guards) == 1:
-            _install(frozenset(self._handlers))
+
+    # --- The observer ---
+
+    def observe(self, own: Iterable[str], *, is_view: bool = False) -> None:
+        """Start the observer. `own` has the directories that the worker itself uses. Raises its Unavailable.
+
+        A view's process works in place besides, and can miss nothing.
+        """
+        places = Places([*self._scope.roots, self._copy.prefix], own)
+        if self.unwritable:
+            places.is_protected = lambda path: self._is_blocked(os.fsdecode(path), self.unwritable, is_new=True)
+        if self._is_overlay:
+            places.before_renaming = lambda path: self._before_renaming(os.fsdecode(path))
+        attach(places)
+        machinery.mute()
+        self._feed, self._is_view = Feed(), is_view
+        self.pause()
+
+    @property
+    def is_observed(self) -> bool:
+        return self._feed is not None
+
+    def resume(self) -> None:
+        if self._is_view and self._feed is not None:
+            self._feed.take()
+        muting.resume(self)
+
+    def pause(self) -> None:
+        if not self._is_view:
+            muting.pause(self)
+
+    def _before_renaming(self, path: str) -> None:
+        """This runs in the observer."""
+        entry = self._copy.entries.get(self._inside(path))
+        if entry is not None and entry.kind == DIRECTORY and os.path.isdir(path) and not os.path.islink(path):
+            same_path.free_for_renaming(path)
+
+    # --- What the running call has done ---
+
+    def follow(self) -> None:
+        """Take note of the new events. Without any, this takes less than a microsecond."""
+        if self._feed is not None and (found := self._feed.take()):
+            with muting.unobserved():
+                for event in found:
+                    self._on_event(event)
+
+    @property
+    def violation(self) -> str:
+        """The first rule that the call has broken."""
+        self.follow()
+        return self._lasting_violation or self._violation
+
+    @property
+    def has_notes(self) -> bool:
+        """Whether a rule was broken, or a path may have been written or missed."""
+        return bool(self.violation or self._has_written or self.misses)
 
     def notes(self) -> dict[str, int]:
         """Return what the call is known to have done to the paths of the tree that it has written."""
+        self.follow()
         found: dict[str, int] = {}
         for path, use in self._uses.copy().items():
             if use & WRITTEN and (inside := self._inside(os.path.realpath(path))):
@@ -93,42 +125,54 @@ class Guard:
     def note(self, path: str, use: int) -> None:
         if (before := self._uses.get(path, 0)) & WRITTEN:
             use &= WRITTEN
-        self.has_notes |= bool(use & WRITTEN)
+        self._has_written |= bool(use & WRITTEN)
         if use & WRITTEN or len(self._uses) < NOTES_MAX:
             self._uses[path] = before | use
+
+    def misused_among(self, paths: list[str]) -> list[str]:
+        """Return those of the unsent paths that were read by the call, and not by Python for a traceback."""
+        if self._feed is None or not paths:
+            return paths
+        used = {self._inside(os.path.realpath(each)) for each in self._uses}
+        return [each for each in paths if each in used]
 
     def forget(self, paths: Container[str]) -> None:
         """Drop the notes about some paths of the tree."""
         self._uses = {it: use for it, use in self._uses.items() if self._inside(os.path.realpath(it)) not in paths}
 
-    def reset(self) -> None:
-        if self._uses or self.violation or self.has_notes:
-            self._uses, self.violation, self.has_notes = {}, "", False
-            self._temporary.made.clear()
+    @contextmanager
+    def setting_up(self) -> Iterator[None]:
+        """Let what an import or the initializer misses in the block count for all later calls."""
+        violation, earlier = self.violation, self.misses.paths()
+        try:
+            yield
+        finally:
+            self._lasting_violation = self._lasting_violation if violation else self.violation
+            with muting.unobserved():
+                self.misses.keep(self.misses.paths() - earlier)
 
-    def stranded(self) -> str:
-        """Return a file that the call has left in what may be a temporary directory of the script, or ""."""
-        written = [path for path, use in self._uses.copy().items() if use & WRITTEN and not self._inside(path)]
-        return self._temporary.left(written)
+    @contextmanager
+    def forgiving(self, does_without: Callable[[], bool] = lambda: True) -> Iterator[None]:
+        """Forget the hidden paths that the block has missed, if it does without them and no inner block has not."""
+        self.follow()
+        earlier = self.misses.paths()
+        try:
+            yield
+        finally:
+            self.follow()
+            if hidden := self.misses.hidden_among(self.misses.paths() - earlier - self._needed):
+                if does_without():
+                    self.misses.forget(hidden)
+                else:
+                    self._needed |= hidden
+
+    def reset(self) -> None:
+        self._uses, self._violation, self._has_written = {}, "", False
+        self.misses.reset()
 
     def refuse_later(self, reason: str) -> None:
         """Make the running call fail, whatever it returns."""
-        self.violation, self.has_notes = self.violation or reason, True
-
-    def on_raised(self, error: BaseException) -> None:
-        """If the call has ended with the guard's own error, its outcome says enough."""
-        if isinstance(error, Unavailable):
-            self.violation = ""
-
-    def note_command(self, line: str, folder: str = "") -> None:
-        """Note the files to which a shell's command line redirects its output."""
-        words = shlex.shlex(line, posix=True, punctuation_chars=True)
-        words.whitespace_split, before = True, ""
-        with suppress(ValueError):
-            for word in words if ">" in line else ():
-                if before in (">", ">>", "&>", "&>>", ">|") and (path := _absolute(os.path.join(folder, word))):
-                    self.note(path, APPENDED if before.endswith(">>") else REWRITTEN | READ)
-                before = word
+        self._violation = self._violation or reason
 
     def why_unsent(self, path: str) -> str:
         entry = next(filter(None, (self._copy.entries.get(each) for each in (path, *parents(path)))))
@@ -185,156 +229,53 @@ class Guard:
 
     # --- Events ---
 
-    def handle(self, event: str, arguments: tuple[Any, ...]) -> None:
-        self._handlers[event](*arguments)
-
     def _inside(self, path: str) -> str:
         """Return the path in the tree to which a path of this process leads, or ""."""
         if is_below(path, prefix := self._copy.prefix):
             return path[len(prefix) :] or "/"
         return path if is_below_any(path, self._mounted) and not is_below_any(path, self.exempt) else ""
 
-    def _on_open(self, name: Any, _: Any, flags: int) -> None:
-        if not (path := _absolute(name)) or f"/{BYTECODE}/" in path:
+    def _reason_above(self, path: str) -> int:
+        above = next(filter(None, map(self._copy.entries.get, parents(path))), None)
+        return above.unsent if above is not None and above.kind == DIRECTORY and not above.size else 0
+
+    def _on_event(self, event: Event) -> None:
+        use, path = event.use, os.fsdecode(event.path)
+        if use == events.HINDERED:
+            self.refuse_later(HINDERED.format(path, os.uname().nodename))
+        if use >= events.PACKAGE and use != events.SEARCHED:
             return
-        access, use = flags & os.O_ACCMODE, READ
-        if access != os.O_RDONLY:
-            use = APPENDED if flags & os.O_APPEND else REWRITTEN if flags & (os.O_TRUNC | os.O_EXCL) else UPDATED
-            use |= READ * (access == os.O_RDWR and use == UPDATED)
-            use |= LOOKED * (use == APPENDED and not SIZE_QUERIES.isdisjoint(_user_frame().f_code.co_names))
-        elif self.hides(path):
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
-        if use & WRITTEN:
-            self._on_change(name)
-        elif self._is_blocked(path, self.unreadable) and os.path.isabs(name):
-            self._refuse(self.why_unreachable(path))
-        if self._copy.unsent and (inside := self._inside(path)) and self._lacks(inside, is_read=bool(use & READ)):
-            self._refuse(self.why_unsent(inside))
-        self.note(path, use)
+        inside = self._inside(path)
+        if not self._is_view:
+            if not inside and self._is_unreachable(path, event):
+                self.refuse_later(self.why_unreachable(path))
+            elif inside and self._copy.unsent and self._is_unsent(inside, event):
+                self.refuse_later(self.why_unsent(inside))
+            self.misses.add(inside or path, event, is_in_copy=bool(inside))
+        if inside and (note := _NOTES.get(use)):
+            self.note(path, note)
 
-    def _on_change(self, name: Any, *_: Any) -> None:
-        path = _absolute(name) if self.unwritable else ""
-        if path and os.path.isabs(name) and self._is_blocked(path, self.unwritable, is_new=True):
-            self._refuse(self.why_unreachable(path))
+    def _is_unreachable(self, path: str, event: Event) -> bool:
+        """Python and its libraries test the directories above a path, and the sources of functions, in passing."""
+        if event.use & events.WRITING:
+            return self._is_blocked(path, self.unwritable, is_new=True)
+        if event.use == events.TESTED:
+            entry = self._copy.entries.get(path)
+            is_file = entry.kind != DIRECTORY if entry is not None else event.stamp is not None and event.stamp.is_file
+            is_lacking = entry is not None and event.stamp is None and path not in self._scope.roots
+            if path.endswith(".py") or not (is_file or is_lacking):
+                return False
+        return event.use != events.SEARCHED and self._is_blocked(path, self.unreadable)
 
-    def _on_mkdir(self, name: Any, _: int, folder: int) -> None:
-        self._on_change(name)
-        if folder == -1 and (path := _absolute(name)) and not self._inside(path):
-            self._temporary.on_mkdir(path)
-            self.has_notes |= bool(self._temporary.made)
-
-    def _on_mkdtemp(self, name: Any) -> None:
-        self._temporary.on_mkdtemp(_absolute(name))
-
-    def hides(self, name: Any) -> bool:
-        """Return whether a path is a credential file that is not sent, and that the running import need not find."""
-        if self.importing is None:
+    def _is_unsent(self, path: str, event: Event) -> bool:
+        """Return whether the call has got other contents than the script has. The script judges an absent path."""
+        entry, stamp = self._copy.entries.get(path), event.stamp
+        if entry is None or stamp is None or not entry.unsent:
             return False
-        entry = self._copy.entries.get(self._inside(path := _absolute(name)) or path)
-        return entry is not None and entry.unsent == entries.CREDENTIALS and self.importing.may_miss_file()
-
-    def on_absent(self, name: Any) -> None:
-        """Take note that a call has asked for a path, and has been told that there is nothing."""
-        if (path := _absolute(name)) and not self.hides(path):
-            if path in self._copy.entries and self._is_blocked(path, self.unreadable) and not os.path.lexists(path):
-                self._refuse(self.why_unreachable(path))
-            self.note(path, LOOKED)
-
-    def _lacks(self, path: str, *, is_read: bool) -> bool:
-        """Return whether using the path would give another result than on the script's machine."""
-        entry, about = self._copy.entries.get(path), lstat(self._copy.prefix + path)
-        if entry is not None and about is not None:
-            is_untouched = (about.st_size, about.st_mtime_ns) == (entry.size, entry.time_ns)
-            return is_read and entry.kind == FILE and bool(entry.unsent) and is_untouched
-        is_new = not is_read and os.path.isdir(self._copy.prefix + parent_of(path))
-        if entry is not None or about is not None or is_new:
-            return False
-        above = next(filter(None, map(self._copy.entries.get, parents(path))))
-        return above.kind == DIRECTORY and bool(above.unsent) and not above.size
-
-    def _on_database(self, name: Any) -> None:
-        if name not in ("", ":memory:"):
-            self._on_open(name, None, os.O_RDWR)
-
-    def _on_list(self, name: Any) -> None:
-        if not (self._copy.unsent or self.unreadable) or not (path := _absolute("." if name is None else name)):
-            return
-        if self._is_blocked(path, self.unreadable):
-            self._refuse(self.why_unreachable(path))
-        if self._copy.unsent and (inside := self._inside(path)):
-            entry = self._copy.entries.get(inside)
-            if (entry is not None and entry.kind == DIRECTORY and entry.unsent) or self._lacks(inside, is_read=True):
-                self._refuse(self.why_unsent(inside))
-
-    def _on_rename(self, source: Any, target: Any, *folders: int) -> None:
-        if folders != (-1, -1) or not ((old := _absolute(source)) and (new := _absolute(target))):
-            return
-        for name, path in (source, old), (target, new):
-            self._on_change(name)
-            self.note(path, REWRITTEN)
-        entry = self._copy.entries.get(self._inside(old)) if self._is_overlay else None
-        if entry is not None and entry.kind == DIRECTORY and os.path.isdir(old):
-            self.is_on = False
-            try:
-                same_path.free_for_renaming(old)
-            finally:
-                self.is_on = True
-
-    def _on_remove(self, name: Any, folder: int) -> None:
-        if folder == -1 and (path := _absolute(name)):
-            self._on_change(name)
-            self.note(path, REWRITTEN)
-
-    def _on_shell(self, line: str | bytes) -> None:
-        self.note_command(os.fsdecode(line))
-
-    def _on_program(self, _: Any, words: Any, folder: Any, *rest: Any) -> None:
-        if isinstance(words, list) and words[1:2] == ["-c"] and words[2:] and os.fsdecode(words[0]).endswith("sh"):
-            self.note_command(os.fsdecode(words[2]), os.fsdecode(folder or ""))
-
-    def _refuse(self, reason: str) -> None:
-        if not _user_frame().f_globals.get("__name__", "").startswith(MACHINERY):
-            self.refuse_later(reason)
-            raise Unavailable(reason)
-
-
-_guards: list[Guard] = []  # Only the latest can be on.
-
-
-def _install(events: frozenset[str]) -> None:
-    def hook(event: str, arguments: tuple[Any, ...]) -> None:
-        if event in events and _guards[-1].is_on:
-            _guards[-1].handle(event, arguments)
-
-    sys.addaudithook(hook)
-    # Asking for a file raises no event. A call that writes a header if there is no file yet must not go unnoticed.
-    for name in ("exists", "isfile", "getsize"):
-        setattr(os.path, name, asked := _noting(getattr(os.path, name)))
-        setattr(sys.modules["genericpath"], name, asked)
-    for name in ("exists", "is_file"):
-        setattr(Path, name, _noting(getattr(Path, name)))
-
-
-def _noting(ask: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(ask)
-    def asked(*arguments: Any, **named: Any) -> Any:
-        answer = None
-        try:
-            answer = ask(*arguments, **named)
-            return False if answer is True and arguments and _guards[-1].hides(arguments[0]) else answer
-        finally:
-            if not answer and arguments and _guards[-1].is_on:
-                _guards[-1].on_absent(arguments[0])
-
-    return asked
-
-
-def _user_frame() -> types.FrameType:
-    """Return the frame of the function that is using a path."""
-    frame = sys._getframe()
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(GO_BETWEENS):
-        frame = frame.f_back
-    return frame
+        if event.use == events.LISTED:
+            return entry.kind == DIRECTORY
+        is_untouched = entry.kind == FILE and (stamp.size, stamp.modified_ns) == (entry.size, entry.time_ns)
+        return is_untouched and bool(_NOTES.get(event.use, 0) & READ)
 
 
 def _absolute(name: Any) -> str:

@@ -14,7 +14,7 @@ from itertools import takewhile
 
 from tasksprint.limits import MIB
 from tasksprint.trees import memory_maps, watcher
-from tasksprint.trees.entries import CREDENTIALS, DIRECTORY, FILE, LINK, PLACEHOLDER, Blob, Entry, starts_with
+from tasksprint.trees.entries import DIRECTORY, FILE, LINK, PLACEHOLDER, Blob, Entry, starts_with
 from tasksprint.trees.open_files import OpenFiles, write_at
 from tasksprint.trees.packs import DamagedPack, Pack
 from tasksprint.trees.scope import is_below_any, parent_of, parents
@@ -94,9 +94,7 @@ class PrivateCopy:
             if (entry := self.entries.get(path)) is not None:
                 if entry.kind == DIRECTORY:
                     folders.setdefault(path, watcher.CHANGED)
-                if entry.unsent == CREDENTIALS:  # Most projects have one, and reading its neighbours must stay cheap.
-                    self.watcher.add(path, watcher.READ)
-                elif entry.unsent:
+                if entry.unsent:
                     folders[parent_of(path)] = watcher.CHANGED | watcher.READ
         for path, kinds in folders.items():
             self.watcher.add(path, kinds)

@@ -55,11 +55,11 @@ class Site:
         if scope.outputs is not None and not merged:
             self.copy.shared_folder = f"{parent}/shared"
         self._fill(is_overlay=bool(merged))
-        own = [*kept, parent, sys.prefix, sys.base_prefix]
-        kept = [*own, tempfile.gettempdir()]
+        self.own = [*kept, parent, sys.prefix, sys.base_prefix]  # The directories that the worker itself uses.
+        kept = [*self.own, tempfile.gettempdir()]
         if space is not None:
             self._mount(space, [*kept, os.path.expanduser("~")])
-        self.guard = Guard(scope, self.copy, self.mounted, own, is_overlay=bool(merged))
+        self.guard = Guard(scope, self.copy, self.mounted, is_overlay=bool(merged))
         self.guard.exempt = [each for each in kept if each not in scope.roots and is_below_any(each, scope.roots)]
         if not is_seen:
             self._block()

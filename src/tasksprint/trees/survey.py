@@ -18,7 +18,7 @@ from contextlib import suppress
 from time import monotonic
 
 from tasksprint.basics import attribute_cache, leftovers
-from tasksprint.basics.credential_places import REPOSITORIES, has_credential_place, is_credential_place
+from tasksprint.basics.credential_places import is_credential_place
 from tasksprint.trees import entries, sharing, watcher
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, Entry
 from tasksprint.trees.held_files import HeldFiles
@@ -188,10 +188,6 @@ class Survey:
             return named or LINKED
         is_hidden = name.startswith(leftovers.HIDDEN) or (name.startswith(".") and (parent or "/") in self._scope.tops)
         is_secret = not self._has_credentials and is_credential_place(path)
-        # A copy has the names of credentials, so that a reader fails instead of taking its defaults. Many tools look
-        # for a repository, and rightly do without one.
-        if is_secret and above != WITHHELD and name not in REPOSITORIES and not self._is_own(path):
-            return SENT if named == SENT else NAMED
         if is_hidden or is_secret or name == BYTECODE or self._is_own(path):
             return named
         if above == WITHHELD:
@@ -309,10 +305,7 @@ class Survey:
         for each in [*reversed([*parents(path)]), path][1:]:
             if not (rule := self._rule(each, rule)) or (rule != ABOVE and each != path and self._stays(each)):
                 return False
-        return (rule == SENT or (rule == NAMED and not self._is_secret(path))) and not self._stays(path)
-
-    def _is_secret(self, path: str) -> bool:
-        return not self._has_credentials and has_credential_place(self._scope.shown(path))
+        return rule in (SENT, NAMED) and not self._stays(path)
 
     def _stays(self, path: str, names: set[str] | None = None) -> bool:
         if names is not None or path not in self._staying:
@@ -322,8 +315,6 @@ class Survey:
         return self._staying[path]
 
     def _reason(self, path: str, rule: int) -> int:
-        if rule == NAMED and self._is_secret(path):
-            return entries.CREDENTIALS
         tops = (self._withheld.get(each) for each in (path, *parents(path)))
         return entries.NOT_LISTED if rule == NAMED else next(filter(None, tops), entries.NOT_LISTED)
 

@@ -24,7 +24,8 @@ class Verdict(NamedTuple):
 def verdict_on(found: Comparison, scope: Scope, copy: PrivateCopy, guard: Guard, unchanged: Container[str]) -> Verdict:
     """The differences at the paths in `unchanged` do not count."""
     wanted, discarded = [], ""
-    refusal = guard.violation or (guard.why_unsent(found.misused[0]) if found.misused else "")
+    misused = guard.misused_among(found.misused)
+    refusal = guard.violation or (guard.why_unsent(misused[0]) if misused else "")
     for each in sorted(it for it in found.found.values() if it.path not in unchanged):
         name = scope.shown(each.path)
         if copy.is_writable(each.path):

@@ -16,6 +16,7 @@ from typing import IO, TYPE_CHECKING, Any
 from tasksprint.limits import FILE_FRESH_MS, KIB, REHASHED_BYTES_PER_MS
 from tasksprint.pickling import call_inputs, file_memory, unpickling
 from tasksprint.sdk.files import File
+from tasksprint.sdk.machine_faults import Unfit
 from tasksprint.trees import sharing
 from tasksprint.trees.recognition import Recognition
 from tasksprint.trees.scope import Scope
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
 
 LOGGED_BYTES = 4 * KIB  # A change of at most this size travels with the task's report.
 PROBE_SHARE = 8  # Before a machine has a copy, it reports this share of its free space as its room.
+NO_OBSERVER = (
+    "{} needs a copy of the script's directory, but cannot tell whether a call misses a file there, because {}: list "
+    "the inputs with Executor(files=[...])"
+)
 ADVICE = (
     "Stored calls need a machine that has had {} before, or a script that attaches from there on one of the machines"
 )
@@ -48,6 +53,7 @@ class ScriptDirectory:
 
     def __init__(self, work: TaskContext, scope: Scope, caller: str, parent: str, request: Request | None) -> None:
         """Enter the directory that the process's first task needs. Copies are made below `parent`. Raises NeedsCopy."""
+        self.programs = b""  # The checksums of the names of the script's programs.
         self._work, self.scope, self._caller, self._parent = work, scope, caller, parent
         self._is_seen = Recognition(work.job_folder, is_durable=scope.is_stored).sees(scope.marks)
         self._shares = self._is_seen and sharing.may_write(scope.marks)
@@ -103,6 +109,26 @@ class ScriptDirectory:
             kind = {"is_view": self.is_in_place, "is_seen": self._is_seen}
             return CallDirectory(self.scope, self._parent, self._layers(request), kept=kept, **kind)
 
+    def _new_view(self, request: Request) -> CallDirectory:
+        from tasksprint.observer.attach import Unavailable
+
+        view = self._new_copy(request)
+        with suppress(Unavailable):
+            view.observe(is_view=True)
+        return view
+
+    def observe(self, own: Sequence[str]) -> None:
+        """Have a copy observed, apart from these directories. Raises Unfit."""
+        if self.copy is None or self.is_in_place:
+            return
+        from tasksprint.observer.attach import Unavailable
+
+        try:
+            self.copy.observe(own)
+        except Unavailable as reason:
+            if self.scope.files is None:
+                raise Unfit(NO_OBSERVER.format(os.uname().nodename, reason)) from None
+
     def _layers(self, request: Request) -> dict[str, Any]:
         if not request.get("is_present"):
             return {name: _LazySource(each) for name, each in request["layers"].items()}
@@ -153,7 +179,7 @@ class ScriptDirectory:
         if request is None or "layers" not in request or (self.is_in_place and not request.get("is_view")):
             return False
         if self.is_in_place:
-            self.copy = self._view = self._view or self._new_copy(request)
+            self.copy = self._view = self._view or self._new_view(request)
         assert self.copy is not None
         with self._work.using_disk("update the copy of the script's directory"):
             self._earlier = _packs(request.get("earlier", ()))
@@ -176,6 +202,8 @@ class ScriptDirectory:
 
     def check_globals(self, values: Mapping[str, Any]) -> None:
         """Look at the globals that later calls can reach."""
+        if self.copy is not None:
+            self.copy.guard.misses.globals = list(values.values())
         if self.copy is not None and self.copy.guard.unreadable:
             find = partial(self.copy.guard.unusable_in, may_be_absolute=True, may_be_relative=False)
             self._of_globals = found = find(list(values.values()))
@@ -187,12 +215,31 @@ class ScriptDirectory:
         """Return a path among a call's function, arguments and globals that it could not use, with the reason."""
         if self.copy is None:
             return None
+        self.copy.guard.misses.arguments = values
         return self._of_globals or self.copy.guard.unusable_in(values, may_be_absolute=self._has_path)
 
     def guard(self) -> None:
         """Follow the user's code from now on, which may be an import or the initializer."""
         if self.copy is not None and not self.is_in_place:
-            self.copy.guard.is_on = True
+            self.copy.guard.resume()
+
+    def loading(self) -> AbstractContextManager[None]:
+        """Return the context in which libraries may miss hidden files, because the script has imported them too."""
+        return nullcontext() if self.copy is None else self.copy.guard.forgiving()
+
+    def initializing(self) -> AbstractContextManager[None]:
+        return nullcontext() if self.copy is None else self.copy.guard.setting_up()
+
+    def on_end(self, value: object = None) -> None:
+        """Take the result of a call. Raises Unfit if it has tried to start one of the script's programs in vain."""
+        if self.copy is None or not self.copy.guard.has_notes:
+            return
+        from tasksprint.trees import misses, stays_behind
+
+        self.copy.guard.misses.result = value
+        for name in self.copy.guard.misses.programs():
+            if misses.is_among(name, self.programs):
+                raise Unfit(stays_behind.lacks_program(os.uname().nodename, name))
 
     def importing(self, *, is_mirrored: bool = False) -> AbstractContextManager[None]:
         """Return the context for an import that the script has made already."""
@@ -210,7 +257,7 @@ class ScriptDirectory:
             self._has_path = has_path
         with self._work.using_disk("prepare the copy of the script's directory"):
             copy.begin()
-        copy.guard.is_on = True
+        copy.guard.resume()
 
     def has_changes(self) -> bool:
         return self.copy is not None and self.copy.has_changes()
@@ -274,8 +321,9 @@ class ScriptDirectory:
         """Take back the call's change. `has_more` says that the task runs further calls."""
         if (copy := self.copy) is None:
             return
-        copy.guard.is_on, self._last_task = has_more, self._work.task
-        is_packed, self._is_packed = self._is_packed, False
+        if not has_more:
+            copy.guard.pause()
+        is_packed, self._is_packed, self._last_task = self._is_packed, False, self._work.task
         if copy.is_touched():
             with self._work.using_disk("restore the copy of the script's directory"):
                 is_needed = self._last_change is not None and self._last_change.after_call(has_more=has_more)

@@ -64,9 +64,9 @@ class LastChange:
                 if each.appends:
                     copy.note_append(each.path)
             was_busy = self._was_busy or _has_threads() or bool(self._programs())
-            copy.guard.is_on = True
+            copy.guard.resume()
             yield
-            copy.guard.is_on = False
+            copy.guard.pause()
             try:
                 error.text = self._wait_for_programs(host)
                 if was_busy:

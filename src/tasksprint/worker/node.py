@@ -247,6 +247,7 @@ class Calls(Node):
 
     def _called(self, called: Callable[..., Any], positional: Any, named: Any) -> tuple[Any, Report | None]:
         """Run a call and its nested calls. With `resume=`, also return what it has used."""
+        directory = self._worker.directory
         if (recorder := self._worker.recorder) is not None:
             recorder.begin()
         try:
@@ -256,12 +257,16 @@ class Calls(Node):
         except BaseException:
             if recorder is not None and os.getpid() == self._process:
                 recorder.on_raised((positional, named))
+            if directory is not None and os.getpid() == self._process:
+                directory.on_end()
             raise
         if os.getpid() != self._process:
             os._exit(0)  # The function forked and this is the child. Only the parent may reply.
-        if recorder is None:
-            return value, None
-        return value, recorder.end((positional, named), has_nested=current.nested is not None)
+        has_nested = current.nested is not None
+        report = None if recorder is None else recorder.end((positional, named), has_nested=has_nested)
+        if directory is not None:
+            directory.on_end(value)
+        return value, report
 
     def _run_step(
         self,

@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     CallFiles = ScriptDirectory | StoredCallFiles
 
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
-# Programs that a call starts must not inherit these variables.
 _UNOBSERVED = nullcontext()
+# Programs that a call starts must not inherit these variables.
 _NOT_INHERITED = (
     inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED, inheritance.OPTIONS, inheritance.PRINTED,
 )  # fmt: skip
@@ -225,8 +225,6 @@ class Worker:
     def on_raised(self, error: BaseException) -> None:
         """Prepare for collecting the files of a call that has raised."""
         traceback.clear_frames(error.__traceback__)  # This closes the files that the call has left open.
-        if self.directory is not None and self.directory.copy is not None:
-            self.directory.copy.guard.on_raised(error)
 
     def with_notices(self, value: Any) -> Any:
         """Look for effects of a call that the script must be warned of, and attach the warnings to the call's value."""
@@ -279,7 +277,7 @@ class Worker:
         if self._filters_warnings:
             warnings.filters = [_IGNORE_ALL]
         try:
-            with self._observed():
+            with self._observed(), self._importing():
                 yield
         except ModuleNotFoundError as error:
             # A library may raise this with its own text, as `importlib.metadata` does for a missing distribution.
@@ -308,6 +306,9 @@ class Worker:
     def _observed(self) -> AbstractContextManager[None]:
         """Return the context in which the user's code prepares calls."""
         return _UNOBSERVED if self.recorder is None else self.recorder.running()
+
+    def _importing(self) -> AbstractContextManager[None]:
+        return _UNOBSERVED if self.directory is None else self.directory.loading()
 
     # --- Applying a new context ---
 
@@ -353,12 +354,13 @@ class Worker:
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in dict.fromkeys(folders) if folder not in rest)]
         if self.directory is not None:
             self.directory.guard()
-        with self._observed():
+        with self._observed(), self._importing():
             self._state.apply(new.imports, _archive_part)
         if is_first and self._failure is None:
             self._start_script()
         if is_first and setup.initializer is not None and self._failure is None:
-            with self._state.initializing(), self._observed():
+            of_files = _UNOBSERVED if self.directory is None else self.directory.initializing()
+            with self._state.initializing(), self._observed(), of_files:
                 self.initialize(partial(self._call_initializer, *setup.initializer, table))
 
     def _enter_directory(self, new: Context, setup: Setup) -> Setup:
@@ -367,7 +369,9 @@ class Worker:
         directory = ScriptDirectory(self._work, Scope(*new.directory), setup.caller, self._code.folder, request)
         self.directory, self._code.locate = directory, directory.local
         self._code.around_import = directory.importing
+        directory.programs = setup.programs
         directory.show(request)
+        directory.observe(setup.watch[1] if setup.watch else ())
         if not os.path.isabs(path := setup.main.get("__file__") or "") or directory.local(path) == path:
             return setup
         argv = [directory.local(each) if each == path else each for each in setup.argv]

@@ -6,6 +6,7 @@ import pickle
 import sys
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
@@ -52,6 +53,7 @@ class Directory:
 
     def show(self, place: Place, layers: dict[str, str | int], inputs: Sequence[File]) -> CallDirectory:
         """Return the copy with this version. Each layer is base64 text, or an index among the inputs."""
+        from tasksprint.observer.attach import Unavailable
         from tasksprint.trees.call_directory import CallDirectory
 
         sources: dict[str, Callable[[], Any]] = {
@@ -67,6 +69,8 @@ class Directory:
                 self._scope, self._parent, first, kept=kept, is_seen=is_seen, may_mount=not self._shares
             )
             self._copy.guard.advice = "name it in the command"
+            with suppress(Unavailable):  # The command line stands for `files=`.
+                self._copy.observe()
         self._copy.forget_steps()
         self._copy.show(sources)
         self._copy.allow(place.beside)

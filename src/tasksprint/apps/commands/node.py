@@ -118,8 +118,12 @@ class Commands(Node):
         if (unusable := copy.guard.unusable_in([line], may_be_absolute=True, may_be_relative=False)) is not None:
             copy.guard.refuse_later(unusable[1])
             return [0, 0, time.time(), 0.0, 0, 0]
-        copy.guard.note_command(line, os.path.join(folder, request.workdir))
-        return run(request._replace(line=line), folder)
+        copy.guard.misses.arguments = None, line
+        copy.guard.resume()
+        try:
+            return run(request._replace(line=line), folder)
+        finally:
+            copy.guard.pause()
 
     def _change(self, index: int) -> str | File:
         assert self._directory is not None

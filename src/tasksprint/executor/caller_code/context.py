@@ -195,6 +195,7 @@ class Contexts:
             time_zone=None if is_local else preparation.time_zone(),
             resets_globals=self.resets_globals,
             watch=self.watch(),
+            programs=b"" if is_local else _programs(),
             **(_loggers() if self.state.sends_loggers else {}),
         )
 
@@ -272,6 +273,12 @@ def _sender(
         return spawn.SpawnSender(script, modules)
     sender: StateSender = import_module(f"{MIRROR}.sender").create(owner, modules, lock)
     return sender
+
+
+def _programs() -> bytes:
+    from tasksprint.trees import misses, stays_behind
+
+    return misses.checksums_of(stays_behind.programs_here())
 
 
 def _authkey() -> bytes:

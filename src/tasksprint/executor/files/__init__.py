@@ -1,5 +1,5 @@
 """The Executor's side of the script's directory. `trees` has the model, and `worker.directory` the other side.
 
 `arguments` checks `files=` and `outputs=`, and `task_files` is what one call gets. `applied` records which changes of a
-named Executor have arrived, and `missing` explains an exception about a file that has stayed behind.
+named Executor have arrived.
 """

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tasksprint.basics import refusals
-from tasksprint.executor.files import missing
 from tasksprint.executor.files.applied import AppliedChanges
 from tasksprint.executor.futures import Ticket
 from tasksprint.executor.outcomes import CallFailed, DiskFailed, RecordFailed
@@ -177,16 +176,8 @@ class ReturnedFiles:
             self._job.thread.in_background(self._job.calls.results.drop(end, [FILES, PASSED]))
 
     def explain(self, error: BaseException, call: object) -> None:
-        """Add a note to a call's exception if the call has missed a file that the script's machine has.
-
-        Remember the exception if a process pool would not have had it.
-        """
-        is_ours = vars(error).pop(refusals.MARK, False)
-        if self.directory.versions and (advice := missing.advice(error, self.directory.scope)):
-            is_ours = True
-            if advice not in getattr(error, "__notes__", ()):
-                BaseException.add_note(error, advice)
-        if is_ours:
+        """Remember a call's exception if a process pool would not have had it."""
+        if vars(error).pop(refusals.MARK, False):
             self.failures.add(error, call)
 
     def forget_applied(self) -> None:

@@ -40,6 +40,7 @@ class Setup(NamedTuple):
     resets_globals: bool = False  # Whether each call starts with the script's globals, as a batch of joblib does.
     time_zone: Zone | None = None  # None on a local cluster, whose workers inherit it.
     watch: tuple[Any, ...] = ()  # With `resume=`, the fields of `uses.watch.Watch`.
+    programs: bytes = b""  # Unless the cluster is local, the checksums of the names on the script's PATH.
 
 
 class Context(NamedTuple):

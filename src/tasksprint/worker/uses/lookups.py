@@ -1,18 +1,14 @@
 """Notices which modules and variables a process asks for. Python's own search for modules is no use of a file."""
 
-import linecache
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from functools import wraps
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.machinery import ModuleSpec
 from types import FrameType
 from typing import Any
 
-from tasksprint.observer.muting import unobserved
+from tasksprint.observer import machinery
 from tasksprint.pickling.module_locations import SCRIPT_NAMES, is_user_spec, may_be_user_module
-from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.uses import facts
 from tasksprint.worker.uses.facts import Fact
 from tasksprint.worker.variables import CALLERS, GO_BETWEENS
@@ -35,7 +31,8 @@ class Lookups:
         self._variables: dict[bytes, bool] = {}  # Whether the user's own code has asked for each.
         self._new_variables: list[bytes] = []
         self._listed: set[tuple[str, Any]] = set()  # The next such request of a module is a part of its copy.
-        self._watch_imports()
+        machinery.mute()
+        machinery.on_search.append(self._on_search)
         self._watch_variables()
 
     def has_news(self) -> bool:
@@ -71,46 +68,6 @@ class Lookups:
         self._on_variable(facts.EVERY, is_users=False)
 
     # --- Modules ---
-
-    def _watch_imports(self) -> None:
-        find, get_code = PathFinder.find_spec.__func__, SourceFileLoader.get_code  # type: ignore[attr-defined]
-
-        def find_spec(finder: type, name: str, *arguments: Any, **named: Any) -> ModuleSpec | None:
-            with unobserved():
-                self._on_search(name, spec := find(finder, name, *arguments, **named))
-            return spec  # type: ignore[no-any-return]
-
-        def code_of(loader: SourceFileLoader, name: str) -> Any:
-            if loader.path not in self._sources:  # It is installed, or is loaded by its path and so counts as a file.
-                return get_code(loader, name)
-            with unobserved():
-                return get_code(loader, name)
-
-        PathFinder.find_spec = classmethod(find_spec)  # type: ignore[assignment]
-        SourceFileLoader.get_code = code_of  # type: ignore[assignment]
-        for function in ("updatecache", "checkcache"):  # A warning or a traceback reads the script.
-            self._mute(linecache, function)
-        if "importlib.metadata" in sys.modules:
-            self._mute_metadata()
-        else:
-            ImportHook(self._importing_metadata, "importlib.metadata".__eq__).install()
-
-    @contextmanager
-    def _importing_metadata(self, _name: str) -> Iterator[None]:
-        yield
-        self._mute_metadata()
-
-    def _mute_metadata(self) -> None:
-        """It lists every directory of `sys.path`."""
-        self._mute(sys.modules["importlib.metadata"].FastPath, "search")
-
-    def _mute(self, owner: Any, name: str) -> None:
-        @wraps(original := getattr(owner, name))
-        def muted(*arguments: Any, **named: Any) -> Any:
-            with unobserved():
-                return original(*arguments, **named)
-
-        setattr(owner, name, muted)
 
     def _on_search(self, name: str, spec: ModuleSpec | None) -> None:
         self._searched.add(name)

@@ -2,7 +2,6 @@
 
 import os
 import pickle
-import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -11,8 +10,9 @@ from typing import Any
 
 from tasksprint.basics.refusals import refusal
 from tasksprint.observer import events, muting
-from tasksprint.observer.attach import SWITCH, Unavailable, attach
+from tasksprint.observer.attach import HINDERED, Unavailable, attach
 from tasksprint.observer.events import Event
+from tasksprint.observer.feed import Feed
 from tasksprint.observer.places import COUNTED, Places
 from tasksprint.sdk import seeding
 from tasksprint.sdk.machine_faults import Unfit
@@ -30,15 +30,9 @@ LISTINGS_KEPT = 16  # For each directory. Further ones count only for their own 
 # A result may be lost or not be recorded, and a gap in a worker's memory makes its later calls run again. So the whole
 # memory is sent once more whenever that costs at most so many facts for each task and for each second of its calls.
 REPEATED_PER_TASK, REPEATED_PER_S, REPEATED_AT_FIRST = 4, 1_000, 1_000
-# Libraries start these programs only to look around, so they do not make all variables count.
-PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
 NO_OBSERVER = (
     "resume= cannot see which files a call uses on {}, because {}: list the inputs with Executor(files=[...]), or "
     "pass files=[] if there are none"
-)
-HINDERED = (
-    f"the call has started {{}}, which needs a privilege or traces other programs, but resume= observes the files that "
-    f"it uses: set {SWITCH}=off on {{}}, and list the inputs with Executor(files=[...])"
 )
 NO_EARLIER_USES = b"it has continued from a checkpoint of another Executor"
 _INPUTS = (facts.READ, facts.UNSEEN, facts.LISTED)
@@ -58,7 +52,7 @@ class Recorder:
             if scope.files is None:
                 raise Unfit(NO_OBSERVER.format(os.uname().nodename, reason)) from None
             self._listed = ListedFiles(scope, places, locate or str)
-        self._thread, self.is_running = threading.get_native_id(), True
+        self._feed, self.is_running = Feed(), True
         self.pause()
         is_elsewhere = bool(watch.kernel) and (locate is not None or watch.kernel != running_kernel())
         self._files = FileFacts(scope, prefix, is_copy=locate is not None, is_elsewhere=is_elsewhere)
@@ -81,11 +75,11 @@ class Recorder:
 
     def resume(self) -> None:
         self.is_running = True
-        muting.mute(0)
+        muting.resume(self)
 
     def pause(self) -> None:
         self.is_running = False
-        muting.mute(self._thread)
+        muting.pause(self)
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -147,7 +141,7 @@ class Recorder:
 
     def so_far(self) -> bytes:
         """Return what a checkpoint must have for `continue_from`. The call may yet write what it has only read."""
-        found = [] if muting.channel is None else muting.channel.take()
+        found = self._feed.take()
         self._held += found
         if found or self._so_far is None or self._files.has_open_files or self._lookups.has_news() or self._listed:
             of_paths = self._without_others(self._held if self._listed is None else self._listed.take())
@@ -176,7 +170,7 @@ class Recorder:
 
     def _taken(self) -> list[Event]:
         held, self._held = self._held, []
-        return held if muting.channel is None else held + muting.channel.take()
+        return held + self._feed.take()
 
     def _collect(self, found: list[Event], arguments: Any, *, is_call: bool) -> list[Fact]:
         """Add to the memory what has been used since the last time, and return the facts of this call alone."""
@@ -218,7 +212,7 @@ class Recorder:
     def _without_others(self, found: list[Event]) -> list[Event]:
         """Remember the events that are not about a path, and return the rest."""
         for use, name, *_ in found:
-            if use == events.STARTED and os.path.basename(name) not in PROBES:
+            if use == events.STARTED and os.path.basename(name) not in events.PROBES:  # Those use no variable.
                 self._lookups.on_program()
             elif use in (events.PACKAGE, events.BLIND):
                 self._remember([(facts.PACKAGE if use == events.PACKAGE else facts.UNKNOWN, name, None)])
