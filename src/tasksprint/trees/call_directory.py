@@ -66,7 +66,7 @@ class CallDirectory:
         self._events: Events = {}
         self._last: Comparison | None = None  # What `write_change` has found,
         self._edits: list[Edit] = []  # and packed.
-        self._has_discarded = self._is_importing = False
+        self._has_discarded = self.is_importing = False
         self._is_complete = False  # Whether the events tell all that has changed.
         self._pinned: set[str] = set()  # The paths that other programs are using, which must stay as they are.
         self.is_broken = False  # Whether its contents are unknown, so that no further call may use it.
@@ -150,17 +150,17 @@ class CallDirectory:
     @contextmanager
     def sparing(self, *, is_mirrored: bool = False) -> Iterator[None]:
         """Take back what an import in the block overwrites or deletes. The script's files have its effects already."""
-        if self._is_importing:
+        if self.is_importing:
             yield
             return
         with unobserved():
             before, notes = self._compare().found if self.is_touched() else {}, self.guard.notes()
-        self._is_importing = True
+        self.is_importing = True
         try:
             with self.guard.setting_up(), self.guard.forgiving(RepeatedImport(is_mirrored=is_mirrored).does_without):
                 yield
         finally:
-            self._is_importing = False
+            self.is_importing = False
             with unobserved():
                 found = self._compare().found if self.is_touched() else {}
                 changed = {path for path in {*before, *found} if before.get(path) != found.get(path)}

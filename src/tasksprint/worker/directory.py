@@ -353,7 +353,7 @@ class ScriptDirectory:
         self._last_change = None  # A process that restarts asks twice.
         if ending is None or not task or self.copy is None or self.copy.is_broken:
             return nullcontext()
-        if self.copy.guard.importing is not None:  # The next process repeats the import.
+        if self.copy.is_importing:  # The next process repeats the import.
             with suppress(OSError, ValueError):
                 self.copy.undo()
         return ending.collected(self._change_id(task))
