@@ -56,20 +56,6 @@ def count():
     Path("a").write_text(str(int(Path("a").read_text()) + 1))
 
 
-def with_header():
-    append("new.csv", "1\n" if os.path.exists("new.csv") else "name\n1\n")
-
-
-def with_header_at_position_zero():
-    with Path("new.csv").open("a") as file:
-        file.write("1\n" if file.tell() else "name\n1\n")
-
-
-def with_header_at_size_zero():
-    with open("new.csv", "a") as file:
-        file.write("1\n" if os.fstat(file.fileno()).st_size else "name\n1\n")
-
-
 @pytest.mark.parametrize(
     ("first", "second", "expected"),
     [
@@ -79,9 +65,6 @@ def with_header_at_size_zero():
         (lambda: append("a", "0"), lambda: write(".", {"a": "7"}), "has changed 'a'"),
         (lambda: write(".", {"new": "1"}), lambda: write(".", {"new": "2"}), "has changed 'new'"),
         (lambda: write("d", {"new": "1"}), lambda: shutil.rmtree("d"), "has deleted 'd', but has not seen 'new'"),
-        (with_header, with_header, "Create the file with its header before"),
-        (with_header_at_position_zero, with_header_at_position_zero, "has written a header"),
-        (with_header_at_size_zero, with_header_at_size_zero, "has written a header"),
     ],
 )
 @in_child

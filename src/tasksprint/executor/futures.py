@@ -160,8 +160,8 @@ class Call[T](Future[T]):
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.
     arrival: Any = None  # The task's staged change, while the future is being resolved.
     is_passed = False  # Whether the future has been an argument of another call.
-    is_copied = False  # Whether the call runs in a copy of the script's directory on every machine.
-    has_files = False  # Whether a change of the call has arrived,
+    is_copied = False  # Whether the call has been sent, and runs in a copy of the script's directory on every machine.
+    has_files = False  # Whether a change has arrived that the call has made or seen,
     files_error: Exception | None = None  # and why it could not be applied.
     weight = 0  # How many of the user's calls or items this call counts as in the Executor's progress.
     ticket: Ticket | None = None  # With `resume=`, where its result belongs.

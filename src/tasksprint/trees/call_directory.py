@@ -210,10 +210,13 @@ class CallDirectory:
         with unobserved():
             return self.is_touched() and any(each.how == APPEND for each in self._compare().found.values())
 
-    def write_change(self, stream: Callable[[int], IO[bytes]], number: int, *, has_times: bool = True) -> None:
+    def write_change(
+        self, stream: Callable[[int], IO[bytes]], number: int, *, has_times: bool = True, is_repeatable: bool = True
+    ) -> None:
         """Pack what the call has done into a new stream for about that size, unless it has done nothing.
 
         Without `has_times`, only the times that the call has set itself are included, so that equal runs are equal.
+        `is_repeatable` says that the call has had no other effect which a second run would double.
         """
         if not self.is_touched():
             return
@@ -241,7 +244,9 @@ class CallDirectory:
             self._edits = [] if refusal else [found.edit(each, self.scope.shown(each.path), writer) for each in wanted]
             self._mark_times(has_times=has_times)
             machine = "" if not misses else os.uname().nodename if has_times else "the call's machine"
-            writer.finish([Change(number, self._edits, refusal, os.fsencode(discarded), misses, machine)])
+            is_repeatable &= not (self._own.has_earlier_writes or self._pinned or found.may_have_buffers())
+            change = Change(number, self._edits, refusal, os.fsencode(discarded), misses, machine, is_repeatable)
+            writer.finish([change])
 
     def _mark_times(self, *, has_times: bool) -> None:
         now_ns = self._site.now_ns()

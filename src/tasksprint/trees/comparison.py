@@ -3,6 +3,7 @@
 import fcntl
 import os
 import stat
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
@@ -30,8 +31,8 @@ from tasksprint.trees.private_copy import PrivateCopy, kind_of, lstat
 from tasksprint.trees.scope import BYTECODE, child_of, parent_of
 from tasksprint.trees.watcher import Events
 
-# What a call is known to have done to a path. READ and LOOKED count only before it has written there.
-READ, LOOKED, APPENDED, REWRITTEN, UPDATED = (1 << bit for bit in range(5))
+# What a call is known to have done to a path. READ counts only before it has written there.
+READ, APPENDED, REWRITTEN, UPDATED = (1 << bit for bit in range(4))
 WRITTEN = APPENDED | REWRITTEN | UPDATED
 # A larger file that has only been opened for writing, as a database is by its readers, is judged by its time,
 # unless a write through a memory map can leave that as it is.
@@ -59,7 +60,7 @@ class Difference(NamedTuple):
 def notes_of(edit: Edit) -> int:
     """Return the notes that a call would have if it had made this edit."""
     use = {APPEND: APPENDED, WRITE: REWRITTEN}.get(edit.how, 0)
-    return use | (0 if edit.is_blind else READ) | (LOOKED if edit.has_looked else 0)
+    return use | (0 if edit.is_blind else READ)
 
 
 class Comparison:
@@ -220,7 +221,15 @@ class Comparison:
                 blob = writer.add_blob(blocks_of(descriptor, start, left.size - start))
             left = replace(left, size=blob[1], blobs=(blob,)) if blob and blob[1] else replace(left, size=0)
         is_blind = bool(notes & REWRITTEN and not notes & READ)
-        return Edit(os.fsencode(name), seen, left, how, is_blind, keeps_inode, bool(notes & LOOKED))
+        return Edit(os.fsencode(name), seen, left, how, is_blind, keeps_inode)
+
+    def may_have_buffers(self) -> bool:
+        """Return whether the process has a file open that may get the writes of one call during another."""
+        flushed = set()
+        for reference in getattr(sys.modules.get("logging"), "_handlerList", ()):  # A handler flushes each record.
+            with suppress(AttributeError, OSError, ValueError):
+                flushed.add(reference().stream.fileno())
+        return bool(self.mapped) or not all(map(flushed.issuperset, self.held.values()))
 
     def continue_held_files(self) -> None:
         """Let the descriptors that write a file from start to end append, because the file is about to be restored."""

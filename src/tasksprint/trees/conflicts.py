@@ -10,12 +10,10 @@ from tasksprint.trees.private_copy import kind_of, lstat
 from tasksprint.trees.scope import BYTECODE, child_of, parent_of
 
 WRITERS_KEPT = 100_000
-LINE_BYTES = 1 << 16
 ADVICE = (
     "Give each call a file of its own, only append, or delete a scratch file before the call returns. For a shared "
     "database, use an actor or a database server"
 )
-HEADER_ADVICE = "Create the file with its header before you submit the calls"
 DATABASE_ADVICE = "Close it before you submit the call, or use an actor or a database server"
 UNSEEN_ADVICE = f"Name it in files= or outputs=, or delete it first. {ADVICE}"
 
@@ -47,9 +45,6 @@ class Conflicts:
         seen, left = edit.seen, edit.left
         other = self._writers.get(at, "the script or another program")
         if edit.how == APPEND and (now is None or kind_of(now) == FILE):
-            if now is not None and edit.has_looked and _repeats_first_line(step, now):
-                problem = f"has written a header to {name}, which {other} has created meanwhile"
-                raise _conflict(call, problem, HEADER_ADVICE)
             return True
         if now is not None and (database := _open_database(step, files)):
             raise _conflict(call, f"has changed the database {database!r}, which the script has open", DATABASE_ADVICE)
@@ -101,13 +96,6 @@ def matches(path: str, now: os.stat_result | None, entry: Entry | None, files: O
 
 def _is_followed(path: str, now: os.stat_result | None, seen: Entry | None) -> bool:
     return now is not None and kind_of(now) == LINK and seen is not None and seen.kind != LINK and os.path.exists(path)
-
-
-def _repeats_first_line(step: Step, now: os.stat_result) -> bool:
-    if step.edit.seen is not None and step.edit.seen.size:
-        return False
-    with open(step.destination, "rb") as old, open(step.temporary, "rb") as new:
-        return bool(now.st_size) and old.readline(LINE_BYTES) == new.readline(LINE_BYTES)
 
 
 def _open_database(step: Step, files: OpenFiles) -> str:

@@ -42,7 +42,7 @@ class Edit(Struct, array_like=True, gc=False):
     how: int = WRITE
     is_blind: bool = False  # Whether the new contents cannot depend on the old ones.
     keeps_inode: bool = False  # Whether a process that has the file open would see the new contents.
-    has_looked: bool = False  # Whether the call has asked if the file exists before it has appended to it.
+    unused: bool = False  # The packs of release 0.7 have a field at this position.
     sets_time: bool = False  # Whether it has chosen the time in `left`, which is otherwise that of its last write.
 
 
@@ -71,6 +71,7 @@ class Change(Struct, array_like=True, gc=False):
     discarded: bytes = b""  # The first new file outside the outputs that the call's worker has discarded.
     misses: Sequence[Miss] = ()
     machine: str = ""  # The name of the call's machine, if there are misses.
+    is_repeatable: bool = False  # Whether a second run of the call can take the place of the one that has made it.
 
 
 def after(old: Entry | None, edit: Edit, now_ns: int) -> Entry | None:

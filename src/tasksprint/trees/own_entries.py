@@ -31,6 +31,7 @@ class OwnEntries:
         self.held: set[str] = set()  # The files that the process has open for writing.
         self.mapped: set[str] = set()  # Those that it can write to through a memory map.
         self.setup: dict[str, Difference] = {}  # What it has written before the running call.
+        self.has_earlier_writes = False  # Whether the next change may have writes from before its call.
 
     @property
     def paths(self) -> set[str]:
@@ -53,6 +54,7 @@ class OwnEntries:
         """Store what has been written outside any call. An appended line must arrive once, so it does not stay."""
         new = [each for each in found.found.values() if each.how != APPEND and self.setup.get(each.path) != each]
         self._store(new, found, tree)
+        self.has_earlier_writes |= bool(new) or any(each.left and each.left.size for each in found.found.values())
         self.setup |= {each.path: each for each in new}
 
     def _store(self, new: Sequence[Difference], found: Comparison, tree: Tree) -> None:
@@ -79,6 +81,7 @@ class OwnEntries:
         They are emptied, unless they are mapped.
         """
         found.continue_held_files()
+        self.has_earlier_writes = found.may_have_buffers()
         held, self.mapped = found.held.keys() | found.mapped, found.mapped
         closed = {path for path in self.held - held if not self._is_open(path, found)}
         ended = [it for it in closed - self.setup.keys() if it in self._entries and self._entries[it].left is not None]

@@ -21,6 +21,7 @@ from tasksprint.trees import sharing
 from tasksprint.trees.recognition import Recognition
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.sharing import NeedsCopy
+from tasksprint.worker.current_call import current
 from tasksprint.worker.file_requests import FILES, NEEDS_COPY, PASSED, WROTE, LayerSource, Request
 
 if TYPE_CHECKING:
@@ -280,7 +281,9 @@ class ScriptDirectory:
         number = self._change_id(self._work.task)
         try:
             with self._work.using_disk("store the call's files"):
-                self.copy.write_change(open_stream, number, has_times=has_times)
+                self.copy.write_change(
+                    open_stream, number, has_times=has_times, is_repeatable=current.sender_run is None
+                )
                 stream.flush()
             return stream.getvalue() if isinstance(stream, io.BytesIO) else File(name)
         finally:

@@ -28,5 +28,6 @@ class Request(TypedDict, total=False):
     may_stay: bool  # Whether a machine that shares the directory works in place.
     is_view: bool  # Whether the version is for a cached call on such a machine (see `trees.survey`).
     earlier: list[int]  # The inputs with the piece PASSED of the arguments that had not ended, or of an outer call.
+    is_serial: bool  # Whether a range ends with an item that changes files, so that the next one gets a new version.
     is_present: bool  # Whether a replay has no layers, and makes them from the directory on its own machine.
     delivered: int  # For an actor, the last step whose change the version has.

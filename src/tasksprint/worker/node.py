@@ -433,7 +433,9 @@ class Calls(Node):
         """Run one call out of a batch of `map` calls, and return its result or exception, encoded as `ranges`
         describes.
         """
-        outputs = self._worker.files
+        outputs, request = self._worker.files, self._worker.request
+        # A change that exceeds this size ends the range.
+        most_bytes = 0 if request is not None and request.get("is_serial") else ranges.RESULT_BYTES
         call.begin_range_item(seed)
         try:
             self._tasksprint._seed(seed)
@@ -448,7 +450,7 @@ class Calls(Node):
                 called if self._invoke is None else partial(self._invoke, called), positional, {}
             )
             self._worker.check_return()
-            files = b"" if outputs is None else outputs.packed(ranges.RESULT_BYTES)
+            files = b"" if outputs is None else outputs.packed(most_bytes)
             # Looking for effects takes as long as a short call, so only the first item of a range does it.
             value = self._worker.with_notices(value) if self._is_first_item else notices.attach(value)
             self._is_first_item = False
@@ -470,7 +472,7 @@ class Calls(Node):
             if outputs is None or kind == ranges.UNFIT:
                 return outcome
             self._worker.on_raised(error)
-            return ranges.with_files(outcome, outputs.packed(ranges.RESULT_BYTES))
+            return ranges.with_files(outcome, outputs.packed(most_bytes))
         finally:
             if outputs is not None:
                 outputs.end(has_more=True)

@@ -41,6 +41,11 @@ class TaskFiles:
         if is_view:
             self.request["is_view"] = True
 
+    def size_of(self, path: str) -> int:
+        """Return the size of a file in the version, or 0 if it has none."""
+        entry = next((each.pack.entries[path] for each in reversed(self.version) if path in each.pack.entries), None)
+        return 0 if entry is None else entry.size
+
     @property
     def is_copied(self) -> bool:
         """Whether the call gets a copy on every machine."""

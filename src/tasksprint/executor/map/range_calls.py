@@ -16,6 +16,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelli
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.task_builder import seed_of
 from tasksprint.pickling import blobs, unpickling
+from tasksprint.trees.headers import MustRepeat
 from tasksprint.view.vocabulary import calls_label, tries_text
 from tasksprint.worker.map import range_journal, ranges
 
@@ -100,7 +101,11 @@ def apply_outcome(
     if where:
         arrival = call.arrival if where == ranges.IN_PIECE else files.stage(memoryview(buffers.pop()))
         result = (item.ticket, pickled, buffers) if item.ticket is not None and kind == blobs.VALUE else None
-        if (undelivered := files.commit(arrival, item, result)) is not None:
+        try:
+            undelivered = files.commit(arrival, item, result, may_repeat=lambda: True)
+        except MustRepeat:
+            return False
+        if undelivered is not None:
             item.end(None, undelivered, call.task)
             return True
     try:

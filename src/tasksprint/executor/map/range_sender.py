@@ -7,9 +7,11 @@ that the order of submission is preserved.
 
 An item belongs either to the queue or to one task. It returns to the front of the queue in these cases:
 
-- Its range has stopped early, because the range reached its time limit or its results became too large.
+- Its range has stopped early, because it reached its time limit or its results became too large. With one worker, a
+  range in a copy also stops after an item that changes files.
 - Its range is held up by a slow item, or has crashed. The range's journal shows which items have not started.
 - The item must be retried. It is then sent in a task of its own, and the cluster handles any further retries.
+- The item has repeated a file's header (see `runtime.repeated_calls`).
 """
 
 import asyncio
@@ -240,6 +242,8 @@ class RangeSender:
         if end is not None and end.state == "done" and error is None:
             took_s = float(end.values.get("took_s", math.inf))
             call.group.sizer.measure(count, took_s, end.size, self.workers)
+            if count == 1 and call.arrival and self._runner.is_serial:  # A range would end after its first item.
+                call.group.sizer.start_over()
         if call.cancelled():
             self._close_task(call, items)
         elif not call.journal:

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
@@ -26,12 +25,14 @@ from tasksprint.executor.runtime.leases import Leases
 from tasksprint.executor.runtime.nested_calls import NestedCalls, Outer
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.passed_files import PassedFiles
+from tasksprint.executor.runtime.repeated_calls import RepeatedCalls
 from tasksprint.executor.runtime.returned_files import Result, ReturnedFiles
 from tasksprint.limits import ANNOUNCED_BYTES, MIB, PERMITS_MAX
 from tasksprint.pickling import blobs
 from tasksprint.pickling.file_memory import MAP_BYTES
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.trees.headers import MustRepeat
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import Restart, split_failure
 from tasksprint.wire.results import Piece
@@ -86,9 +87,9 @@ class CallRunner:
         self._held_back: deque[Call[Any]] = deque()  # The calls that wait for `settings.in_flight_max` or a lease.
         # For a named Executor, the cluster enforces that limit if it can, so that the script need not stay.
         self._is_limited_here = not job.settings.name
-        # The calls that a machine has returned, or whose argument's call it has, and that have no new task yet.
-        self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
         self.leases = Leases(job, open_calls, self._on_task_end, self._on_lapsed, self._start_held_back)
+        self._repeated = RepeatedCalls(job, passed, self.by_task, self._start_first)
+        files.on_header, passed.on_room = self._repeated.on_header, self._start_held_back
         self.nested = NestedCalls(job, self._outer, self._load)
         self._fetch_slots = asyncio.Semaphore(FETCHES)
         self._fetch_order = FetchOrder(lambda: job.calls.results.bytes_received)
@@ -96,6 +97,11 @@ class CallRunner:
         # With `resume=`, it returns whether a new call waits for the task of an earlier script instead of being sent.
         self.takes_over: Callable[[Call[Any]], bool] = lambda _: False
         self._waiting: set[Call[Any]] = set()  # Those calls.
+
+    @property
+    def is_serial(self) -> bool:
+        """Whether each call in a copy sees the files of those before it."""
+        return self._passed.is_serial
 
     # --- Starting and killing ---
 
@@ -115,12 +121,12 @@ class CallRunner:
         if reason := self._arguments.missing(request):
             self._open.reject(call, CancelledError(reason))
             return
-        if call in self._to_resend:
-            if lost := next((it for it in _argument_calls(call) if it in self._to_resend and it.done()), None):
+        if call in self._repeated.returned:
+            if lost := next((it for it in _argument_calls(call) if it in self._repeated.returned and it.done()), None):
                 reason = f"{call} failed: it needs the result of {lost}, which has none"
                 self._open.reject(call, outcomes.CallFailed(reason))
                 return
-            self._to_resend.discard(call)
+            self._repeated.returned.discard(call)
         task = self._build_task(call)
         if lease := self.leases.task_for(call, task):
             call.stand_in = self._arguments.new_copy(call)
@@ -139,8 +145,12 @@ class CallRunner:
         self._arguments.on_task(call)
 
     def _is_full(self) -> bool:
-        most = self._job.settings.in_flight_max
-        return self.leases.holds_back or bool(most and self._is_limited_here and len(self.by_task) >= most)
+        most = self._job.settings.in_flight_max if self._is_limited_here else 0
+        return self.leases.holds_back or bool(most and len(self.by_task) + self._passed.reserved >= most)
+
+    def _start_first(self, calls: Sequence[Call[Any]]) -> None:
+        self._held_back.extendleft(reversed(calls))
+        self._start_held_back()
 
     def _start_held_back(self) -> None:
         while self._held_back and not self._is_full():
@@ -149,14 +159,18 @@ class CallRunner:
     def _awaits_files(self, call: Call[Any]) -> bool:
         """Return whether the call cannot be sent now, because of an argument's files or a new version's upload."""
         try:
-            return self._passed.holds_back(call, partial(self.start, call))
+            is_held = self._passed.holds_back(call, partial(self.start, call))
         except (OSError, ValueError) as error:
-            self._open.reject(call, error)
-            return True
+            is_held, call.files_error = True, error
+        if call.files_error is not None:
+            self._open.reject(call, call.files_error)
+        return is_held
 
     def _build_task(self, call: Call[Any]) -> StartTask:
         job, is_named = self._job, bool(self._job.settings.name)
-        task = task_builder.task_of(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
+        task = task_builder.task_of(
+            call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate, is_serial=self.is_serial
+        )
         if is_named and (most := job.settings.in_flight_max) and call.request and _takes_limit(call.request):
             return replace(task, limit=(f"max_workers of {job.calls.job_id}", min(most, PERMITS_MAX)))
         return task
@@ -285,6 +299,8 @@ class CallRunner:
 
     def conclude(self, call: Call[Any], end: End) -> None:
         """Resolve a call's future with the outcome of its task, or resubmit the call."""
+        if self._repeated.takes(call, end):
+            return
         request = call.request
         call.size, call.name = call.size + end.size, call.name or end.name
         if request is not None and request.needs_end:
@@ -312,7 +328,7 @@ class CallRunner:
         elif end.state == "killed":
             self._open.reject(call, outcomes.CallKilled(f"{call} was killed"))
         elif (source := self._restarted_argument(call, end)) is not None:
-            self._to_resend.add(call)
+            self._repeated.returned.add(call)
             source.add_done_callback(lambda _: self._job.thread.post(self.start, call))
         else:
             self._open.reject(call, outcomes.failure(call, end.error))
@@ -331,7 +347,7 @@ class CallRunner:
         # A client can find that an argument's task has returned no value before the end of that task is reported.
         lacks_value = split_failure(end.error)[0] == "missing_key"
         for source in _argument_calls(call):
-            if source in self._to_resend or source.task > call.task or (lacks_value and not source.done()):
+            if source in self._repeated.returned or source.task > call.task or (lacks_value and not source.done()):
                 return source
         return None
 
@@ -372,15 +388,18 @@ class CallRunner:
                 data = None if piece is None else await _in_memory(piece)
             if call not in self._open.calls:  # It has been killed meanwhile.
                 return
-            if piece is not None and self._resend_if_lapsed(call, piece, data):
+            if self._repeated.takes(call, end) or (piece is not None and self._resend_if_lapsed(call, piece, data)):
                 return
-            call.has_files = bool(call.arrival) or any(each.has_files for each in before)
+            call.has_files |= bool(call.arrival) or any(each.has_files for each in before)
             if request is not None:  # The call has seen files that have been refused.
                 call.files_error = next(filter(None, (each.files_error for each in before)), None)
             # The change of a range belongs to its last item, which may have to be retried.
             if not (call.files_error or (request is not None and request.journal)):
                 result = _to_record(call, piece, data) if call.arrival and piece is not None else None
-                call.files_error = self.files.commit(call.arrival, call, result, may_be_passed=not _is_item(request))
+                may_repeat = partial(self._repeated.may_repeat, call)
+                call.files_error = self.files.commit(
+                    call.arrival, call, result, may_be_passed=not _is_item(request), may_repeat=may_repeat
+                )
                 is_recorded = result is not None
             if call.has_files:
                 self._passed.after_followers(call, partial(self.files.drop, end))
@@ -390,6 +409,8 @@ class CallRunner:
                 self._open.resolve(call, None)
             else:
                 self._settle(call, piece, data, is_recorded=is_recorded)
+        except MustRepeat:
+            self._repeated.repeat(call)
         except Exception as error:
             self._open.reject(call, outcomes.failure(call, str(error)))
         finally:
@@ -398,6 +419,7 @@ class CallRunner:
             call.arrival = None
             if piece is not None and piece.path is not None:
                 piece.path.unlink(missing_ok=True)
+            self._start_held_back()
 
     def _settle_text(self, call: Call[Any], text: bytes) -> None:
         self._settle(call, Piece(len(text), b"", False, text), None)
@@ -458,7 +480,7 @@ class CallRunner:
             self._open.reject(call, outcomes.CallFailed(f"{call} failed: {NEEDS_COPY}"))
             return
         call.request.files, call.end = None, None
-        self._to_resend.add(call)
+        self._repeated.returned.add(call)
         self._passed.after(call.request.pending_arguments(), partial(self.start, call))
 
 

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.basics import refusals
 from tasksprint.executor.files.applied import AppliedChanges
+from tasksprint.executor.files.task_files import TaskFiles
 from tasksprint.executor.futures import Ticket
 from tasksprint.executor.outcomes import CallFailed, DiskFailed, RecordFailed
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -22,6 +23,7 @@ from tasksprint.legacy import outputs_0_6
 from tasksprint.sdk.machine_faults import is_out_of_space
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import NoSuchPiece
+from tasksprint.trees import headers
 from tasksprint.trees.conflicts import Conflict
 from tasksprint.trees.delivery import BeforeWriting, Delivery, Refused, Staged
 from tasksprint.trees.packs import Pack, Source, is_pack
@@ -55,6 +57,7 @@ class ReturnedFiles:
         self._job, self.directory = job, directory
         self.failures = UnreadFailures()  # Any thread may use it.
         self.keep_change: Callable[[Source], bytes | Path | None] = lambda _: None
+        self.on_header: Callable[[TaskFiles], None] = lambda _: None  # It gets the version for a repeated call.
         self._has_warned = False
 
     @cached_property
@@ -121,12 +124,17 @@ class ReturnedFiles:
         *,
         may_be_passed: bool = False,
         note: str = NOTE,
+        may_repeat: Callable[[], bool] = bool,
     ) -> Exception | None:
-        """Apply a call's change, and record its `result` with it. Return the exception for its future if that fails."""
+        """Apply a call's change, and record its `result` with it. Return the exception for its future if that fails.
+
+        Raises MustRepeat, but only if `may_repeat()`.
+        """
         try:
             if arrival.fault is not None:
                 raise arrival.fault
             if arrival.staged is not None:
+                self._check_headers(arrival.staged, str(call), may_repeat)
                 with self._recording(result, arrival.pack) as before_writing:
                     self._commit(arrival.staged, str(call), before_writing, may_be_passed=may_be_passed)
         except (OSError, ValueError, Refused) as fault:
@@ -135,6 +143,26 @@ class ReturnedFiles:
         finally:
             _remove(arrival.pack)
         return None
+
+    def _check_headers(self, staged: Staged, call: str, may_repeat: Callable[[], bool]) -> None:
+        """Raise MustRepeat or Conflict if a change would repeat a file's header."""
+        is_begun = self._applied is not None and staged.change.id in self._applied.earlier
+        try:
+            for step in () if is_begun else headers.repeating(staged.steps):
+                if staged.change.is_repeatable and may_repeat() and (files := self._version_with(step.edit.path)):
+                    self.on_header(files)
+                    raise headers.MustRepeat
+                if headers.begins_table(step):
+                    raise Conflict(headers.REPEATED.format(call, step.name))
+        except BaseException:
+            self._delivery.discard(staged)
+            raise
+
+    def _version_with(self, name: bytes) -> TaskFiles | None:
+        """Return a version in which a file is not empty, unless the file stays behind."""
+        path, versions = self.directory.scope.absolute(name), self.directory.for_call
+        found = (versions(with_arrived=each) for each in (False, True))
+        return next((each for each in found if each is not None and each.size_of(path)), None)
 
     @contextmanager
     def _recording(self, result: Result | None, pack: bytes | Path | None) -> Iterator[list[BeforeWriting]]:

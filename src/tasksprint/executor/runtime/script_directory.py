@@ -63,6 +63,7 @@ class ScriptDirectory:
         self._lock = threading.RLock()
         self._versions: dict[bool, Versions] = {}  # By whether they are views.
         self._latest: dict[bool, TaskFiles] = {}
+        self._latest_lock = threading.RLock()  # An older version must not get a higher number.
         self._logged_bytes = 0
         self._digest: FilesDigest | None = None
         self._digest_lock = threading.Lock()
@@ -100,10 +101,11 @@ class ScriptDirectory:
         if is_view and not captures:
             return None
         versions = self._versions.get(is_view) or self._new_versions(is_view=is_view)
-        version, may_stay = versions.current(with_arrived=with_arrived), machines is Machines.MIXED and not captures
-        latest = self._latest.get(is_view)
-        if latest is None or latest.version is not version or latest.may_stay != may_stay:
-            latest = self._latest[is_view] = TaskFiles(version, may_stay=may_stay, is_view=is_view)
+        with self._latest_lock:
+            version, may_stay = versions.current(with_arrived=with_arrived), machines is Machines.MIXED and not captures
+            latest = self._latest.get(is_view)
+            if latest is None or latest.version is not version or latest.may_stay != may_stay:
+                latest = self._latest[is_view] = TaskFiles(version, may_stay=may_stay, is_view=is_view)
         return latest
 
     def for_context(self) -> tuple[tuple[Any, ...], bool]:

@@ -25,11 +25,14 @@ JOURNALS = "$journals"
 STEP_PREFIX = "actor "  # The name of every step of an actor or stream starts with this.
 
 
-def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str) -> StartTask:
+def task_of(
+    call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str, is_serial: bool = False
+) -> StartTask:
     """Return the task for a call.
 
     `workers` is the number of calls that can run at a time. On a local cluster, `gate` identifies the file in which the
-    script marks cancelled calls. A worker checks that file before it starts a call.
+    script marks cancelled calls. A worker checks that file before it starts a call. `is_serial` says that each
+    call must see the files of those before it.
     """
     request = call.request
     assert request is not None
@@ -40,6 +43,8 @@ def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: s
     if files is not None and request.awaited:
         earlier = {passed_number(each.task): (each.task, PASSED) for each in request.awaited}
         files, prerequisites = {**files, "earlier": list(earlier)}, prerequisites | earlier
+    if files is not None and is_serial and request.journal:
+        files = {**files, "is_serial": True}
     arguments = {
         "function": request.function.blob,
         "arguments": request.arguments.blob,
