@@ -34,6 +34,7 @@ class Places:
         self._innermost = re.compile(b"(?:%b)(?=/|$)" % b"|".join(map(re.escape, sorted(kinds, key=len, reverse=True))))
         # The observer calls these with its own copy of this object, as it was when the observer started.
         self.is_protected: Callable[[bytes], bool] = lambda _: False  # Whether a change of the path is to fail.
+        self.before_writing: Callable[[bytes, int], None] = lambda path, use: None
         self.before_renaming: Callable[[bytes], None] = lambda _: None
 
     def kind_of(self, path: bytes) -> int:

@@ -141,6 +141,8 @@ class Tracer:
         if (key := (use, path, thread not in self._own)) in self._reported:
             return
         self._reported.add(key)
+        if use & events.WRITING:
+            self._places.before_writing(path, use)
         stamp, names = None if use == BLIND else events.stamp_of(path), None
         if use == LISTED:
             with suppress(OSError):

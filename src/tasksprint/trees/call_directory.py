@@ -61,6 +61,7 @@ class CallDirectory:
         # What precedes the script's paths in this process, if the copy is not mounted.
         self.prefix = "" if site.local(scope.here) == scope.here else site.copy.prefix
         self._own = OwnEntries(site.folder, site.copy.prefix)
+        self.trail, self.guard.on_written = site.trail, site.trail.add_use
         self._shown: object = None
         self._stale: set[str] = set()  # The paths that `show` has left alone, because they had changes.
         self._events: Events = {}
@@ -381,6 +382,7 @@ class CallDirectory:
     def _settle(self) -> None:
         self._drain(())
         self.guard.reset()
+        self.trail.forget_uses()
         self._is_complete = self._copy.watcher.is_exact
         self._since_ns = self._site.now_ns()
         self._last, self._edits, self._own.setup = None, [], {}
@@ -389,7 +391,8 @@ class CallDirectory:
     def _changing(self) -> Iterator[None]:
         """Note if the block fails. That is no rare fault: a client deletes the layers of a task that is cancelled."""
         try:
-            yield
+            with self.trail.paused():
+                yield
         except BaseException:
             self.is_broken = True
             raise

@@ -50,6 +50,8 @@ class Guard:
         self.unwritable: Sequence[str] = ()
         self.exempt: Sequence[str] = ()  # The machine's own directories among those.
         self.misses = Misses(scope, copy.prefix.__add__, self._reason_above)
+        # The observer calls this with each path of the tree that is about to be written, and the note for it.
+        self.on_written: Callable[[str, int], None] | None = None
         self._feed: Feed | None = None
         self._is_view = False
         self._violation = self._lasting_violation = ""  # The latter is that of an import or of the initializer.
@@ -69,6 +71,8 @@ class Guard:
             places.is_protected = lambda path: self._is_blocked(os.fsdecode(path), self.unwritable, is_new=True)
         if self._is_overlay:
             places.before_renaming = lambda path: self._before_renaming(os.fsdecode(path))
+        if self.on_written is not None and not is_view:
+            places.before_writing = lambda path, use: self._before_writing(os.fsdecode(path), use)
         attach(places)
         machinery.mute()
         self._feed, self._is_view = Feed(), is_view
@@ -86,6 +90,11 @@ class Guard:
     def pause(self) -> None:
         if not self._is_view:
             muting.pause(self)
+
+    def _before_writing(self, path: str, use: int) -> None:
+        """This runs in the observer."""
+        if self.on_written and self._inside(path) and (inside := self._inside(os.path.realpath(path))):
+            self.on_written(inside, _NOTES.get(use, 0))
 
     def _before_renaming(self, path: str) -> None:
         """This runs in the observer."""

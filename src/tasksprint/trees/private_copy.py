@@ -62,6 +62,7 @@ class PrivateCopy:
         self.linked: set[str] = set()
         # Without inotify, a program that reads a file which is not sent can only be stopped by its mode.
         self.hides_unsent = watches and not self.watcher.is_exact
+        self.on_update: Callable[[Mapping[str, Entry | None]], None] | None = None  # It gets the entries that change.
         self._inside: dict[str, set[str]] = {}
 
     @cached_property
@@ -77,6 +78,8 @@ class PrivateCopy:
 
     def assume(self, entries: Mapping[str, Entry | None]) -> None:
         """Record entries that the directory has already."""
+        if self.on_update and (new := {path: it for path, it in entries.items() if it != self.entries.get(path)}):
+            self.on_update(new)
         for path, entry in entries.items():
             old = self.entries.pop(path, None)
             self.unsent += bool(entry and entry.unsent) - bool(old and old.unsent)

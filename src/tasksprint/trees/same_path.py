@@ -73,10 +73,10 @@ class Namespace:
         return cls(is_privileged=is_privileged)
 
     def overlay(self, base: str, folder: str) -> str:
-        """Return a directory that shows `base`, and keeps changes in the empty `folder`. Return "" if that fails."""
+        """Return a directory that shows `base`, and keeps changes in `folder`. Return "" if that fails."""
         upper, work, merged = (f"{folder}/{name}" for name in ("upper", "work", "merged"))
         for each in upper, work, merged:
-            os.mkdir(each)
+            os.makedirs(each, exist_ok=True)
         # The options have no way to quote a path.
         descriptors = [os.open(each, os.O_RDONLY) for each in (base, upper, work)]
         paths = "lowerdir={},upperdir={},workdir={}".format(*(f"/proc/self/fd/{each}" for each in descriptors))

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 
 from tasksprint.limits import MIB
+from tasksprint.trees import remains
 from tasksprint.trees.comparison import Comparison
 from tasksprint.trees.entries import DIRECTORY
 from tasksprint.trees.guard import Guard
@@ -42,6 +43,7 @@ class Site:
         """
         self._scope, self._parent = scope, parent
         self.folder, self._lock = _vacant(parent)
+        remains.recover(self.folder)
         self.tree = Tree(list(layers.values()))
         is_seen = is_view or is_seen
         roots = () if is_view or not may_mount else scope.roots
@@ -55,6 +57,8 @@ class Site:
         if scope.outputs is not None and not merged:
             self.copy.shared_folder = f"{parent}/shared"
         self._fill(is_overlay=bool(merged))
+        base = f"{parent}/base-{next(iter(layers))}" if merged else ""
+        self.trail = remains.Trail(self.folder, scope, self.copy, base, is_moved=self.local(scope.here) != scope.here)
         self.own = [*kept, parent, sys.prefix, sys.base_prefix]  # The directories that the worker itself uses.
         kept = [*self.own, tempfile.gettempdir()]
         if space is not None:

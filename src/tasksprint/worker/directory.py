@@ -49,6 +49,16 @@ def probe(scope: Scope, folder: str) -> dict[str, Any]:
     return {"shares": shares, "room": disk.f_bavail * disk.f_frsize // PROBE_SHARE}
 
 
+def remains_of(task: int, parent: str, work: TaskContext) -> dict[str, Any]:
+    """Return the result of a task that fetches the change of a call whose process has died."""
+    from tasksprint.trees import remains
+
+    if not (path := remains.find(parent, task)):
+        return {}
+    os.rename(path, target := work.folder() / FILES)
+    return {FILES: File(FILES), WROTE: True} if target.stat().st_size else {}
+
+
 class ScriptDirectory:
     """The directory of one process, which either always works in place or always has a copy."""
 
@@ -258,7 +268,25 @@ class ScriptDirectory:
             self._has_path = has_path
         with self._work.using_disk("prepare the copy of the script's directory"):
             copy.begin()
+        self.begin_trail()
         copy.guard.resume()
+
+    def begin_trail(self) -> None:
+        """Have the task's change recovered if the process dies from now on."""
+        if self.copy is not None and not self.is_in_place:
+            work = self._work
+            with work.using_disk("prepare the copy of the script's directory"):
+                self.copy.trail.begin((work.task, work.tries, self._change_id(work.task)))
+
+    def end_trail(self) -> None:
+        """End a task. If it has outlasted its time limit, its client discards the result, but not the change."""
+        if self.copy is not None:
+            change, self._change = self._change, b""
+            if change and self._work.is_cancelled():
+                with suppress(OSError):
+                    source = self._work.folder() / change if isinstance(change, File) else change
+                    self.copy.trail.keep(source)
+            self.copy.trail.end()
 
     def has_changes(self) -> bool:
         return self.copy is not None and self.copy.has_changes()
@@ -334,6 +362,8 @@ class ScriptDirectory:
                 if not self._lingers:
                     copy.undo()
         copy.guard.reset()
+        if not has_more:
+            self.end_trail()
         if self.is_in_place:
             os.chdir(self.scope.here)
             self.copy = None
@@ -354,6 +384,7 @@ class ScriptDirectory:
         """Return the context in which the process ends. One that has run no call leaves all to its successor."""
         ending, task = self._last_change, self._last_task
         self._last_change = None  # A process that restarts asks twice.
+        self.end_trail()
         if ending is None or not task or self.copy is None or self.copy.is_broken:
             return nullcontext()
         if self.copy.is_importing:  # The next process repeats the import.

@@ -25,7 +25,7 @@ from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.main import ResultPickler, dumps_error
 from tasksprint.worker.caller_code.user_code import UNPACKED
 from tasksprint.worker.current_call import current
-from tasksprint.worker.directory import probe
+from tasksprint.worker.directory import probe, remains_of
 from tasksprint.worker.file_requests import FILES, PASSED, Request
 from tasksprint.worker.map import range_journal, ranges
 from tasksprint.worker.process import InitializerFailed, Worker
@@ -117,6 +117,7 @@ class Calls(Node):
         files: Request | None = None,
         is_cached: bool = False,
         probes: str = "",
+        remains: int = 0,
         is_lease: bool = False,
         keeps_files: bool = False,
         **restarting: Any,
@@ -155,6 +156,7 @@ class Calls(Node):
             files: The call's version of the script's directory, unless it works in the directory itself.
             is_cached: Whether the result of a call with `files` goes into the cache.
             probes: If set, the task only finds out whether this machine shares the directory of this pickled `Scope`.
+            remains: If set, the task only returns the change of this task, which has crashed or timed out here.
             is_lease: Whether the task is a lease that gets no calls, and only hands over its checkpoint.
             keeps_files: Legacy: whether a call of release 0.6 must return its outputs, even if it works in place.
             restarting: Legacy: the arguments with which release 0.6 restarts a call after its nested calls have run.
@@ -172,6 +174,8 @@ class Calls(Node):
             return self._read_journals(journals)
         if probes:
             return probe(Scope(*pickle.loads(a2b_base64(probes))), self._tasksprint.job_folder)
+        if remains:
+            return remains_of(remains, self._worker.folder, self._tasksprint)
         worker, local, self._is_legacy = self._worker, self._worker.local, not context and step is None
         worker.request = files
         if worker.other_python.has_declined:
@@ -297,6 +301,8 @@ class Calls(Node):
             raise TaskFailed(str(error)) from None
         finally:
             notices.issue_here()  # A replayed step must have the same results.
+            if self._worker.directory is not None:
+                self._worker.directory.end_trail()
             running.end()
             self._worker.output.end()
 

@@ -103,6 +103,11 @@ class Worker:
         self._import_traceback: TracebackType | None = None
 
     @property
+    def folder(self) -> str:
+        """The directory that the job's workers on this machine share."""
+        return self._code.folder
+
+    @property
     def files(self) -> CallFiles | None:
         """What collects the files that calls write."""
         return self.directory or self.outputs

@@ -1,4 +1,4 @@
-"""What workers do after their last call, and what becomes of the programs that calls have left running."""
+"""What workers do after their last call, the programs that calls leave running, and the files of calls that crash."""
 
 import atexit
 import os
@@ -14,7 +14,8 @@ import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.waiting import wait_until
 
-from tasksprint import Executor
+from tasksprint import CallFailed, CallTimeout, Executor
+from tasksprint.worker import current_call
 
 
 @pytest.fixture(scope="module", params=["namespaces", "no namespaces"])
@@ -197,3 +198,90 @@ def test_a_program_outlives_a_local_executor_unless_that_is_interrupted(is_inter
         with Executor(1) as ex:
             assert ex.submit(is_running, server).result()
         os.kill(server, signal.SIGKILL)
+
+
+# --- Calls that crash or time out ---
+
+
+def solve(name, then):
+    os.makedirs("logs", exist_ok=True)
+    Path("logs", name).write_text("step 7")
+    with open("shared", "a") as file:
+        print(name, file=file)
+    os._exit(3) if then == "crash" else time.sleep(then)
+
+
+def test_the_files_of_a_call_that_crashes_arrive(remote):
+    with Executor(**remote) as ex:
+        futures = [ex.submit(solve, name, "crash") for name in "ab"]
+        assert all(type(each.exception()) is CallFailed for each in futures)
+        assert (read("logs/a"), read("logs/b"), sorted(read("shared").split())) == ("step 7", "step 7", ["a", "b"])
+
+
+@pytest.mark.slow
+@pytest.mark.warns
+def test_only_the_last_try_counts(remote):
+    with Executor(**remote) as ex:
+        assert type(ex.options(retries=2).submit(solve, "a", "crash").exception()) is CallFailed
+        assert read("shared") == "a\n"
+
+
+def return_when_cancelled():
+    solve("a", 0)
+    while not current_call.current.task.is_cancelled():
+        time.sleep(0.01)
+
+
+@pytest.mark.parametrize("call", [(solve, "a", 100), (return_when_cancelled,)])
+@pytest.mark.slow
+def test_the_files_of_a_call_that_times_out_arrive(remote, call):
+    with Executor(**remote) as ex:
+        ex.options(labels=["client-1"]).submit(read, os.devnull).result()  # The limit must not cover a worker's start.
+        assert type(ex.options(labels=["client-1"], timeout_s=3).submit(*call).exception()) is CallTimeout
+        assert (read("logs/a"), read("shared")) == ("step 7", "a\n")
+
+
+@pytest.mark.slow
+def test_a_crash_in_a_large_copy(remote):
+    Path("large").write_bytes(os.urandom(17 << 20))
+    Path("old").write_text("old")
+    with Executor(**remote) as ex:
+        ex.submit(lambda: (os.remove("old"), solve("a", "crash"))).exception()
+        assert (sorted(os.listdir()), read("logs/a")) == (["large", "logs", "shared"], "step 7")
+
+
+def solve_item(number):
+    if number % 100 == 0:
+        solve(str(number), "crash" if number == 700 else 0)
+
+
+@pytest.mark.slow
+def test_a_crash_among_short_items(remote):
+    with Executor(max_workers=1, **remote) as ex, pytest.raises(CallFailed):
+        list(ex.map(solve_item, range(1000)))
+    assert read("shared").split().count("700") == read("shared").split().count("600") == 1
+
+
+@pytest.mark.slow
+def test_a_conflict_is_a_note_on_the_crash(remote):
+    with Executor(**remote) as ex:
+        future = ex.submit(solve, "a", "crash")
+        os.mkdir("logs")
+        Path("logs/a").write_text("the script's")
+        assert "none of its files are applied" in future.exception().__notes__[0]
+    assert read("logs/a") == "the script's"
+
+
+class Solver:
+    def solve(self, name, then):
+        solve(name, then)
+
+
+@pytest.mark.slow
+def test_the_files_of_a_method_that_times_out_arrive(remote):
+    with Executor(**remote) as ex:
+        solver = ex.options(timeout_s=20).actor(Solver)
+        solver.solve("a", 0).result()
+        assert type(solver.solve("b", 100).exception()) is CallTimeout
+        solver.solve("c", 0).result()
+    assert read("shared").split() == ["a", "b", "c"]

@@ -722,7 +722,7 @@ class ActorChain(Resident):
             if call.is_killed:
                 self.residents.reject(call, outcomes.CallKilled(f"{call} was killed"))
             elif len(step.calls) == 1 and not is_killed and not _is_behind(call, self, end):
-                self.residents.reject(call, outcomes.failure(call, end.error))
+                self.residents.reject(call, step.failure or outcomes.failure(call, end.error))
             else:
                 call.is_alone = call.is_alone or not is_killed
                 again.append(call)

@@ -17,7 +17,8 @@ from tasksprint.executor.actors.step_tasks import Inputs, StepTasks
 from tasksprint.executor.files.task_files import TaskFiles
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
-from tasksprint.executor.outcomes import ActorFailed
+from tasksprint.executor.outcomes import ActorFailed, failure
+from tasksprint.executor.runtime import crashed_files
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.lease_links import LeaseLinks
 from tasksprint.executor.runtime.open_calls import OpenCalls
@@ -43,6 +44,7 @@ class SentStep(Struct, eq=False):
     value: Encoded | None = None
     fetch_error: str = ""
     arrival: Arrival = Arrival()  # The step's change, until it is applied.
+    failure: Exception | None = None  # The exception for its only call, if that has left files when it crashed.
     is_held: bool = False  # Whether its answers wait until the state after it is saved.
     saves: bool = False  # Whether it tries to save the object after its calls. Its end says whether it has.
     if_cheap: bool = False  # Whether it saves the object only if that is cheap.
@@ -169,7 +171,16 @@ class Resident:
         if has_value and "value" not in end.values:
             self.residents.thread.transfer(self._fetch(step, end))
             return
+        if len(step.calls) == 1 and self.tasks.files.version and crashed_files.may_be_left(self.residents.files, end):
+            self.residents.thread.transfer(self._recover_files(step, end))
+            return
         step.value = end.values["value"][1:-1].decode() if has_value else None
+        self._advance(step, end)
+
+    async def _recover_files(self, step: SentStep, end: End) -> None:
+        (call,), residents = step.calls, self.residents
+        step.failure, call.has_files = failure(call, end.error), True
+        await crashed_files.recover(residents.job, residents.files, end, call, step.failure)
         self._advance(step, end)
 
     async def _fetch(self, step: SentStep, end: End) -> None:

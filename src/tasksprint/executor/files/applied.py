@@ -2,6 +2,7 @@
 
 Each later script gets the outcomes of all earlier calls, but must not append their lines again. The record has two
 lines of JSON for a change: its id with the offsets of its appends before anything is written, and its id afterwards.
+A negative id is that of a failed task, whose client has been asked for its change.
 """
 
 import hashlib

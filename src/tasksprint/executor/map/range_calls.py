@@ -119,16 +119,10 @@ def apply_outcome(
     return True
 
 
-def apply_crash(item: Item, error: str) -> bool:
-    """Fail the item that was running when its task failed, unless the item has retries left.
-
-    Return whether the item has ended.
-    """
+def crash_of(item: Item, error: str) -> Exception | None:
+    """Return the exception for the item that was running when its task failed, or None if it has a retry left."""
     item.has_run = True
-    if _use_retry(item):
-        return False
-    item.end(None, outcomes.failure(item, error))
-    return True
+    return None if _use_retry(item) else outcomes.failure(item, error)
 
 
 def failure_after_retries(item: Item, error: str) -> Exception:

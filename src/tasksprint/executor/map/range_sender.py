@@ -33,9 +33,11 @@ from tasksprint.executor.map.journal_readers import LocalJournals, RemoteJournal
 from tasksprint.executor.map.range_calls import ItemsCall
 from tasksprint.executor.outcomes import RecordFailed
 from tasksprint.executor.pickling.pickles import Owner
+from tasksprint.executor.runtime import crashed_files
 from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.submitter.caller_job import End
 from tasksprint.view.vocabulary import Restart, split_failure
 
 # The number of `map` tasks per worker that may be in flight, on a local and on a remote cluster.
@@ -249,7 +251,9 @@ class RangeSender:
         elif not call.journal:
             items[0].has_run = True
             if items[0].tries and end is not None and end.state == "failed":
-                error = range_calls.failure_after_retries(items[0], end.error)
+                notes, error = getattr(error, "__notes__", []), range_calls.failure_after_retries(items[0], end.error)
+                for note in notes:
+                    error.add_note(note)
             items[0].end(None if error is not None else call.result(), error, call.task)
             self._announce(items)
             self._close_task(call, [])
@@ -257,7 +261,7 @@ class RangeSender:
             found = range_calls.without_checkpoint(call.result()[call.skipped :], items, self._data, has_crashed=False)
             self._close_task(call, self._distribute(call, found) + items[len(found) :])
         elif end is not None and end.state == "failed":
-            self._thread.in_background(self._recover(call, end.error))
+            self._thread.in_background(self._recover(call, end))
         # The node failed before it ran any item. Resend each item in its own task, so that each gets its own error.
         else:
             self._close_task(call, _alone(items))
@@ -365,7 +369,7 @@ class RangeSender:
         call.group.sizer.start_over()
         self._put_back(again + rest)
 
-    async def _recover(self, call: ItemsCall, error: str) -> None:
+    async def _recover(self, call: ItemsCall, end: End) -> None:
         """Handle the failure of a task with several items.
 
         Only the item that was running counts as failed. Earlier items get their results from the task's journal file,
@@ -390,10 +394,13 @@ class RangeSender:
             return
         found = range_calls.without_checkpoint(found[call.skipped :], call.items, self._data, has_crashed=True)
         again, rest = self._distribute(call, found), call.items[len(found) :]
-        if rest and range_calls.apply_crash(rest[0], error):
+        if rest and (error := range_calls.crash_of(rest[0], end.error)) is not None:
+            if rest[0].request.files is not None and crashed_files.may_be_left(self._runner.files, end):
+                await crashed_files.recover(self._job, self._runner.files, end, rest[0], error)
+            rest[0].end(None, error)
             self._announce([rest.pop(0)])
         elif rest:
-            self._job.restarts.add(rest[0], Restart(0, call.task, *split_failure(error)))
+            self._job.restarts.add(rest[0], Restart(0, call.task, *split_failure(end.error)))
         self._close_task(call, again + rest)
 
 

@@ -17,7 +17,7 @@ from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.pickling import late_copies
 from tasksprint.executor.pickling.pickles import Owner, plain, travelling
 from tasksprint.executor.pickling.spool import SpoolFile, verified_copy
-from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.runtime import crashed_files, task_builder
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.fetch_order import FetchOrder
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -330,8 +330,27 @@ class CallRunner:
         elif (source := self._restarted_argument(call, end)) is not None:
             self._repeated.returned.add(call)
             source.add_done_callback(lambda _: self._job.thread.post(self.start, call))
+        elif self._may_have_copy(call) and crashed_files.may_be_left(self.files, end):
+            self._job.thread.transfer(self._fail_with_files(call, end, self._passed.begin_arrival(call)))
         else:
             self._open.reject(call, outcomes.failure(call, end.error))
+
+    def _may_have_copy(self, call: Call[Any]) -> bool:
+        """The change of a range belongs to one of its items, which may be retried."""
+        if (request := call.request) is None:
+            return self.files.directory.is_relevant
+        return request.files is not None and not (request.files.is_view or request.journal)
+
+    async def _fail_with_files(self, call: Call[Any], end: End, before: list[Call[Any]]) -> None:
+        error = outcomes.failure(call, end.error)
+        try:
+            await self._passed.wait_for(before)
+            if not any(each.files_error for each in before):
+                await crashed_files.recover(self._job, self.files, end, call, error)
+            call.has_files = True
+            self._open.reject(call, error)
+        finally:
+            self._passed.end_arrival(call)
 
     def _check_cached(self, call: Call[Any], end: End) -> None:
         """Warn, once for each function, if neither the coordinators nor a client keep the result of a cached call."""

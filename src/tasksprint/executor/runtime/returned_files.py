@@ -208,6 +208,15 @@ class ReturnedFiles:
         if vars(error).pop(refusals.MARK, False):
             self.failures.add(error, call)
 
+    def has_recovered(self, task: int) -> bool:
+        """Return whether an earlier script has asked for the change of a task that has failed."""
+        return self._applied is not None and -task in self._applied.earlier
+
+    def note_recovered(self, task: int) -> None:
+        if self._applied is not None:
+            with suppress(OSError):  # The next script asks again.
+                self._applied.complete(-task)
+
     def forget_applied(self) -> None:
         """Delete the record of a named Executor whose job has ended."""
         if self._applied is not None:

@@ -1,12 +1,13 @@
 """Convert a call into a task for the node program `worker`."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from tasksprint import limits
 from tasksprint.basics import codec
+from tasksprint.basics.names import ONLY
 from tasksprint.executor.futures import Call, CallRequest, Ticket
 from tasksprint.executor.options import prints_to_log
 from tasksprint.pickling.translation import PYTHON
@@ -116,6 +117,17 @@ def probe_task(task: int, client: str, scope: str) -> StartTask:
     """Return a task that finds out whether a client shares the directory. Without a client, it waits for a slot."""
     place: dict[str, Any] = {"cores": 0, "labels": [client]} if client else {}
     return StartTask(task, MODULES, msgspec.json.encode({"probes": scope}), keys=["shares", "room"], **place)
+
+
+def labels_for(client: str, labels: Iterable[str]) -> list[str]:
+    """Return what a task must ask for to run on the client with these labels."""
+    return [client, *(each for each in labels if each.startswith(ONLY))]
+
+
+def remains_task(task: int, labels: list[str], failed: int) -> StartTask:
+    """Return a task that fetches the change of one that has crashed or timed out."""
+    arguments = msgspec.json.encode({"remains": failed})
+    return StartTask(task, MODULES, arguments, keys=[WROTE], retries=0, cores=0, labels=labels)
 
 
 def is_call(task_name: str) -> bool:

@@ -4,9 +4,9 @@ import json
 from contextlib import suppress
 from functools import partial
 
-from tasksprint.basics.names import ONLY
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
+from tasksprint.executor.runtime.task_builder import labels_for
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
@@ -36,7 +36,7 @@ class WorkerEnds:
     async def _end_on(self, labels: dict[str, list[str]], client: str) -> None:
         job, count = self._job, CHANGES_MAX
         arguments = OF_CALLS if job.settings.name and not job.is_local else OF_ALL
-        needed = [client, *(each for each in labels[client] if each.startswith(ONLY))]
+        needed = labels_for(client, labels[client])
         while count == CHANGES_MAX:
             task = StartTask(job.calls.next_task, NAME, arguments, keys=[CHANGES, ERRORS], cores=0, labels=needed)
             count = await self.apply(await job.run_errand(task))

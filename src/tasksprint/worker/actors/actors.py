@@ -415,6 +415,8 @@ class ActorNode:
 
     def _invoke(self, step: Step, called: Callable[..., Any], seed: int, arguments: Any) -> Any:
         positional, named = arguments
+        if (directory := self._node.worker.directory) is not None:
+            directory.begin_trail()
         self._node.work._seed(seed)
         current.begin(self._node.work)
         with self._noticing_seeds(step):
