@@ -67,6 +67,7 @@ def test_a_file_that_cannot_be_created_names_outputs(script):
 def test_probes_for_what_both_lack_and_for_caches_and_new_files_are_harmless(script):
     def call():
         names = "matplotlibrc", ".other", "../other", ".cache/model", "later", "later.txt", "~/.nothing", "/usr/lib/no"
+        os.path.realpath("../data/new.csv")
         return [name for name in names if os.path.exists(os.path.expanduser(name))]
 
     worker, layers = Worker(script), script.layers()

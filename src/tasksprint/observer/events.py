@@ -8,13 +8,15 @@ from typing import NamedTuple
 
 # The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
 # followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.
-# ALTERED stands for setting the mode or the times.
-TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED, ALTERED = (1 << bit for bit in range(10))
+# ALTERED stands for setting the mode or the times, and GLANCED for a test that follows no link, as in `realpath`.
+TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED = (1 << bit for bit in range(9))
+ALTERED, GLANCED = 1 << 9, 1 << 10
+LOOKING = TESTED | GLANCED
 WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED | ALTERED
 # Further events. PACKAGE has the name of an installed top-level module that a program has opened, and HINDERED the path
 # of a program that cannot work while it is observed. BLIND says why uses may have been missed. SEARCHED has a
 # path in a system's directory of programs that a program has tested, as a shell does before it starts one.
-PACKAGE, HINDERED, BLIND, SEARCHED = (1 << bit for bit in range(10, 14))
+PACKAGE, HINDERED, BLIND, SEARCHED = (1 << bit for bit in range(11, 15))
 # Libraries start these programs only to look around.
 PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from tasksprint.observer.events import (
     ALTERED,
+    GLANCED,
     HINDERED,
     LISTED,
     MOVED,
@@ -70,12 +71,12 @@ CALLS = {
     "openat2": SystemCall(437, 437, _at(BY_STRUCTURE)),
     "creat": SystemCall(85, NONE, _plain(REPLACED)),
     "stat": SystemCall(4, NONE, _plain(TESTED)),
-    "lstat": SystemCall(6, NONE, _plain(TESTED)),
+    "lstat": SystemCall(6, NONE, _plain(GLANCED)),
     "access": SystemCall(21, NONE, _plain(TESTED)),
     "faccessat": SystemCall(269, 48, _at(TESTED)),
     "faccessat2": SystemCall(439, 439, _at(TESTED)),
-    "readlink": SystemCall(89, NONE, _plain(TESTED)),
-    "readlinkat": SystemCall(267, 78, _at(TESTED)),
+    "readlink": SystemCall(89, NONE, _plain(GLANCED)),
+    "readlinkat": SystemCall(267, 78, _at(GLANCED)),
     "chdir": SystemCall(80, 49, _plain(TESTED)),
     "execve": SystemCall(59, 221, _plain(STARTED)),
     "execveat": SystemCall(322, 281, _at(STARTED)),
@@ -100,7 +101,7 @@ CALLS = {
     "ptrace": SystemCall(101, 117, (Operand(NONE, NONE, HINDERED),)),
 }
 IO_URING_SETUP = 425
-AT_EMPTY_PATH = 0x1000
+AT_SYMLINK_NOFOLLOW, AT_EMPTY_PATH = 0x100, 0x1000
 
 # The instructions of classic BPF, the offsets in `struct seccomp_data`, and a filter's verdicts.
 _LOAD, _AND, _IF_EQUAL, _IF_SET, _RETURN = 0x20, 0x54, 0x15, 0x45, 0x06

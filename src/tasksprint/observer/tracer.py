@@ -71,7 +71,9 @@ class Tracer:
                 self._report(BLIND, b"it has started a program for another architecture", thread)
                 return
             arguments = [registers[each] for each in self._machine.argument_registers]
-            if any([self._on_operand(thread, operand, arguments) for operand in call.operands]):  # noqa: C419
+            is_glance = call.flags != NONE and arguments[call.flags] & system_calls.AT_SYMLINK_NOFOLLOW
+            operands = [call.operands[0]._replace(use=events.GLANCED)] if is_glance else call.operands
+            if any([self._on_operand(thread, operand, arguments) for operand in operands]):  # noqa: C419
                 self._reader.fail(thread, errno.EACCES)
             elif call.operands[-1].use == events.MOVED:
                 self._places.before_renaming(self._path(thread, call.operands[0], arguments)[0])

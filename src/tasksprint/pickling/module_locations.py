@@ -82,6 +82,7 @@ def _location(file: Any, folders: Any) -> Location:
 
 
 @cache
+@unobserved()
 def is_user_path(path: str, depth: int) -> bool:
     """Return whether a path is outside all installation directories.
 
@@ -96,7 +97,6 @@ def is_user_path(path: str, depth: int) -> bool:
 
 
 @cache
-@unobserved()
 def _has_distributions(folder: str, changed_ns: int) -> bool:
     """Return whether `pip install --target` has filled a directory. `changed_ns` is only part of the cache key."""
     return any(entry.endswith(".dist-info") for entry in os.listdir(folder))

@@ -24,6 +24,7 @@ from itertools import islice
 from types import CodeType
 from typing import Any, NamedTuple, cast
 
+from tasksprint.observer.muting import unobserved
 from tasksprint.pickling.module_locations import is_user_path
 
 MODULE, LAMBDA = "<module>", "<lambda>"
@@ -163,6 +164,7 @@ def texts_of(file: str) -> list[str]:
     return list(dict.fromkeys(filter(None, [*texts, _read(file)])))
 
 
+@unobserved()
 def _read(file: str) -> str:
     with suppress(OSError, SyntaxError, ValueError):
         if os.path.isfile(file):  # A script may have come from a pipe.
@@ -172,6 +174,7 @@ def _read(file: str) -> str:
 
 
 @lru_cache(TEXTS_KEPT)
+@unobserved()
 def _installed(file: str) -> Compiled | None:
     """Return a library's file with the code from its bytecode cache, since compiling a large one is slow."""
     with suppress(Exception):

@@ -13,7 +13,7 @@ FILE, DIRECTORY, LINK = 1, 2, 3
 # Why the contents of a file or a directory have not been sent.
 HOME, TOO_LARGE, FURTHER, NO_ROOM, NOT_LISTED, UNREADABLE, CYCLE = range(1, 8)
 WRITE, APPEND, METADATA = range(3)  # What a call has done to a path. WRITE stands for any new state, or none.
-ABSENT, FOLDER_ABSENT, NAMES, PROGRAM, FILE_LEFT, RETURNED = range(6)  # The kinds of `Miss`.
+ABSENT, FILE_ABSENT, FOLDER_ABSENT, NAMES, PROGRAM, FILE_LEFT, RETURNED = range(7)  # The kinds of `Miss`.
 
 # A file that is not sent has its name, size, mode and time in a copy, and starts with this.
 PLACEHOLDER = b"\xfe\x00\xfd TaskSprint has not sent the contents of this file.\n"
@@ -49,8 +49,9 @@ class Edit(Struct, array_like=True, gc=False):
 class Miss(Struct, array_like=True, omit_defaults=True, gc=False):
     """Something that a call may have missed on its machine, or left there.
 
-    ABSENT is a path that it has looked for, FOLDER_ABSENT one in which it has failed to create a file, and NAMES a
-    directory outside the copy that it has listed. FILE_LEFT is a file that it has written there, and RETURNED a
+    ABSENT is a path that it has looked for, and FILE_ABSENT one that it may only have resolved, so that a directory
+    there is harmless. FOLDER_ABSENT is one in which it has failed to create a file, and NAMES a directory outside the
+    copy that it has listed. FILE_LEFT is a file that it has written there, and RETURNED a
     temporary one whose name it has returned.
     """
 

@@ -268,7 +268,7 @@ class Guard:
         """Python and its libraries test the directories above a path, and the sources of functions, in passing."""
         if event.use & events.WRITING:
             return self._is_blocked(path, self.unwritable, is_new=True)
-        if event.use == events.TESTED:
+        if event.use & events.LOOKING:
             entry = self._copy.entries.get(path)
             is_file = entry.kind != DIRECTORY if entry is not None else event.stamp is not None and event.stamp.is_file
             is_lacking = entry is not None and event.stamp is None and path not in self._scope.roots

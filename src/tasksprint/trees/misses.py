@@ -15,7 +15,7 @@ from tasksprint.basics.credential_places import has_credential_place
 from tasksprint.limits import RAM_DISK
 from tasksprint.observer import events
 from tasksprint.observer.events import Event
-from tasksprint.trees.entries import ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, RETURNED, Miss
+from tasksprint.trees.entries import ABSENT, FILE_ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, RETURNED, Miss
 from tasksprint.trees.paths_in_values import texts_in
 from tasksprint.trees.scope import Scope, is_below, is_below_any, parent_of, parents
 
@@ -70,7 +70,8 @@ class Misses:
                 return
             if event.stamp is not None and not event.use & (events.WRITING | events.LISTED):
                 return
-            if not is_inside and self._is_machines(path):
+            # `inspect` looks for the sources of functions where the script has had them.
+            if not is_inside and (self._is_machines(path) or (event.use & events.LOOKING and path.endswith(".py"))):
                 return
             trace = self._traces[path] = Trace(event)
         trace.uses |= event.use
@@ -95,6 +96,8 @@ class Misses:
             return False
         if self._scope.files is not None or inner.startswith(".") or has_credential_place(inner):
             return True
+        if event.use == events.GLANCED and os.path.isdir(self._at(parent_of(path))) and not self._why_unsent(path):
+            return False
         if self._why_unsent(path) or not os.path.isdir(self._at(parent_of(path))):
             return True
         # What else stays behind is a directory, such as a virtual environment.
@@ -131,7 +134,8 @@ class Misses:
         self.lasting += [each for each in found if each not in self.lasting]
 
     def _is_probe(self, miss: Miss) -> bool:
-        return miss.kind == ABSENT and b"/" not in miss.path and not miss.path.startswith(b".") and not miss.unsent
+        is_plain = b"/" not in miss.path and not miss.path.startswith(b".")
+        return miss.kind in (ABSENT, FILE_ABSENT) and is_plain and not miss.unsent
 
     def programs(self) -> list[str]:
         """Return the programs that the call has tried to start, and that this machine lacks."""
@@ -153,7 +157,8 @@ class Misses:
             ):
                 is_new = first.use & events.WRITING and not first.use & (events.READ | events.REMOVED)
                 if not is_new:
-                    yield from self._under_both_homes(path, Miss(ABSENT, b"", self._why_unsent(path)))
+                    kind = FILE_ABSENT if trace.uses == events.GLANCED else ABSENT
+                    yield from self._under_both_homes(path, Miss(kind, b"", self._why_unsent(path)))
                 elif not os.path.isdir(os.path.dirname(first.path)):
                     yield Miss(FOLDER_ABSENT, self._name(parent_of(path)))
 

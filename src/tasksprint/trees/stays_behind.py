@@ -8,7 +8,7 @@ from functools import cached_property
 
 from tasksprint.observer.places import COUNTED, Places
 from tasksprint.trees import entries
-from tasksprint.trees.entries import ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, Miss
+from tasksprint.trees.entries import ABSENT, FILE_ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, Miss
 from tasksprint.trees.scope import BYTECODE, Scope, is_below_any, parents
 
 FILES_ADVICE = "name what the calls read in files=[...]"
@@ -41,8 +41,9 @@ class StaysBehind:
         path = os.path.expanduser(name) if f"{name}/".startswith("~/") else self._scope.absolute(miss.path)
         if miss.kind == PROGRAM:
             return lacks_program(machine, name) if shutil.which(name) else ""
-        if miss.kind == ABSENT:
-            if not (os.path.exists(path) and self._stays(path, miss)):
+        if miss.kind in (ABSENT, FILE_ABSENT):
+            exists = os.path.exists if miss.kind == ABSENT else os.path.isfile
+            if not (exists(path) and self._stays(path, miss)):
                 return ""
             reason = REASONS[miss.unsent].format(self._advice or FILES_ADVICE)
             return f"{machine} does not have {name!r}, because {reason}" if miss.unsent else self._lacks(machine, path)

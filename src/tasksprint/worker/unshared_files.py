@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.basics.refusals import refusal
+from tasksprint.observer.muting import unobserved
 from tasksprint.pickling import layout, unpickling
 from tasksprint.trees.paths_in_values import absolute_paths_in
 from tasksprint.trees.scope import is_below_any
@@ -42,6 +43,7 @@ class UnsharedFiles:
         self._in_globals = self._in_modules = ""
         self._module_count = 0  # The number of imported modules when they were last searched.
 
+    @unobserved()
     def update(self, guarded: Sequence[str]) -> None:
         """Follow a new context. `guarded` are the directories whose use the guard of a copy checks."""
         if not (copies := self._code.unpacked_folders()).keys() <= self._copies.keys():

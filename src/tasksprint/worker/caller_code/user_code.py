@@ -23,6 +23,7 @@ from types import CodeType, ModuleType
 from typing import IO, Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
+from tasksprint.observer.muting import unobserved
 from tasksprint.pickling import bytecode, call_inputs, stored_code
 from tasksprint.pickling.module_locations import location_of
 from tasksprint.sdk.machine_faults import Unfit, is_disk_error
@@ -149,6 +150,7 @@ class UserCode:
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)
 
+    @unobserved()
     def unpack(self, archives: Sequence[Archive], read: Callable[[int], bytes]) -> tuple[str, list[str]]:
         """Make the files of the archives available on this machine.
 
@@ -194,6 +196,7 @@ class UserCode:
     def _unpacked_ns(self, archive: Archive) -> int:
         return os.stat(os.path.join(self.folder, archive.digest)).st_ctime_ns
 
+    @unobserved()
     def repair(self, read: Callable[[int], bytes]) -> bool:
         """Restore the unpacked files that are damaged, and return whether there were any.
 

@@ -82,7 +82,7 @@ class FileFacts:
                 written[path] = events.APPENDED if use.flags & events.APPENDED else events.UPDATED, now
             if is_writing and (not _is_same(use.before, now) or (is_call and self._hides_writes(path, took_s))):
                 found = self._of_output(path, use, now, most_bytes) if is_call else ()
-            elif is_writing and (now is None or not use.flags & (events.READ | events.TESTED | _CREATING)):
+            elif is_writing and (now is None or not use.flags & (events.READ | events.LOOKING | _CREATING)):
                 found = ()  # It is a temporary file, or a log that has got no line.
             else:
                 found = self._of_input(path, use, most_bytes, is_call=is_call)
