@@ -13,11 +13,11 @@ from time import time_ns
 from typing import Any, NamedTuple
 
 from tasksprint.executor.resume import file_states
+from tasksprint.executor.resume.file_states import current_stamp_of
 from tasksprint.executor.resume.listings import Listing, Listings
 from tasksprint.executor.resume.outputs import REWRITTEN, Outputs
 from tasksprint.executor.resume.process_state import ProcessState
 from tasksprint.executor.resume.record import Record
-from tasksprint.observer.events import stamp_of
 from tasksprint.trees.scope import BYTECODE, Scope, is_below_any
 from tasksprint.worker.uses import facts
 from tasksprint.worker.uses.facts import (
@@ -201,7 +201,7 @@ class Dependencies:
 
     def _as_unseen(self, name: bytes) -> Iterator[Fact]:
         """If the script has had the path all along, the worker will lack it again."""
-        stamp = stamp_of(self._path(name))
+        stamp = current_stamp_of(self._path(name))
         if stamp is None or (stamp.is_file and stamp.changed_ns >= self._began_ns):
             yield READ, name, None
         else:
@@ -211,7 +211,7 @@ class Dependencies:
         """Return the entries that the script's directory has had all along, and that a copy has lacked."""
         with suppress(OSError):
             lacking = set(os.listdir(path := self._path(folder))).difference(names, [BYTECODE.encode()])
-            stamps = {each: stamp_of(os.path.join(path, each)) for each in lacking}
+            stamps = {each: current_stamp_of(os.path.join(path, each)) for each in lacking}
             is_record = os.fsencode(self._record.folder).__eq__
             return [
                 each for each, it in stamps.items()

@@ -26,6 +26,7 @@ from tasksprint.executor.outcomes import RecordFailed
 from tasksprint.executor.resume import file_states
 from tasksprint.executor.resume.changes import Parts
 from tasksprint.executor.resume.dependencies import Dependencies, Uses
+from tasksprint.executor.resume.file_states import current_stamp_of
 from tasksprint.executor.resume.record import UNKNOWN_PYTHON, Record
 from tasksprint.executor.resume.runs import Run
 from tasksprint.executor.resume.seeded import Draws
@@ -33,7 +34,6 @@ from tasksprint.executor.resume.sender import Sender, SenderState
 from tasksprint.executor.resume.sent_calls import DROPPED, OPEN, Sent
 from tasksprint.executor.resume.tickets import OTHER_ARGUMENT, Desk, EarlierTicket, Ticket
 from tasksprint.executor.session import Session
-from tasksprint.observer.events import stamp_of
 from tasksprint.submitter.caller_job import End
 from tasksprint.trees.scope import is_below_any
 from tasksprint.worker.uses import facts
@@ -362,7 +362,7 @@ class EarlierCalls:
         """A copy would have the files as they were at the submission, and the script may have changed them since."""
         for kind, name, _ in successor.ticket.used(uses, worker):
             if kind == READ and name not in self._run.outputs.settled:
-                stamp = stamp_of(os.fsencode(self._session.directory.scope.absolute(name)))
+                stamp = current_stamp_of(os.fsencode(self._session.directory.scope.absolute(name)))
                 if stamp is not None and stamp.is_file and stamp.changed_ns > successor.submitted_ns:
                     yield f"{os.fsdecode(name)} {file_states.CHANGED}"
 

@@ -1,9 +1,11 @@
 """Compares what a call has seen of a file with what the script's machine has now."""
 
+import os
 import stat
 from functools import lru_cache
 from typing import Any
 
+from tasksprint.basics import attribute_cache
 from tasksprint.limits import KIB
 from tasksprint.observer.events import Stamp, stamp_of
 from tasksprint.worker.uses.facts import FileState, digest_of
@@ -15,9 +17,16 @@ DIGESTS_KEPT = 10_000
 type State = tuple[Any, ...] | None  # A `FileState` as a plain tuple, or None for an absent path.
 
 
+def current_stamp_of(path: bytes) -> Stamp | None:
+    """Return a path's stamp, even if another machine has just written, created or replaced the file."""
+    attribute_cache.refresh(os.path.dirname(path) or b".")
+    attribute_cache.refresh(path)
+    return stamp_of(path)
+
+
 def difference(path: bytes, state: State) -> str:
     """Return the end of a sentence about the path, or "" if it is as it was."""
-    if (now := stamp_of(path)) is None or state is None:
+    if (now := current_stamp_of(path)) is None or state is None:
         return "" if now is state else GONE if now is None else APPEARED
     then = FileState(*state)
     if stat.S_IFMT(then.mode) != stat.S_IFMT(now.mode) or (then.inode and then.link != now.link):
@@ -48,7 +57,7 @@ def of_original(path: bytes, state: tuple[Any, ...], before_ns: int | None) -> t
 
     The file must not have changed since `before_ns`. With None, the copy has just been written to it.
     """
-    copy, now = FileState(*state), stamp_of(path)
+    copy, now = FileState(*state), current_stamp_of(path)
     if now is None or not now.is_file or now.size != copy.size:
         return state
     is_same = before_ns is None or (now.modified_ns == copy.modified_ns and now.changed_ns < before_ns)

@@ -13,9 +13,8 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from tasksprint.executor.resume import file_states
-from tasksprint.executor.resume.file_states import CHANGED, GONE
+from tasksprint.executor.resume.file_states import CHANGED, GONE, current_stamp_of
 from tasksprint.executor.resume.record import Made, Record
-from tasksprint.observer.events import stamp_of
 from tasksprint.worker.uses.facts import APPENDED, UPDATED, WRITTEN, Fact, FileState, digest_of
 
 REWRITTEN = "is written by another call that runs again"
@@ -49,7 +48,7 @@ class Outputs:
         if name in self.rewritten:
             return REWRITTEN
         if kind == APPENDED:
-            now = stamp_of(path)
+            now = current_stamp_of(path)
             # A call that runs again may have appended an equal row in the same place since then.
             size = self._first_sizes.setdefault(name, 0 if now is None else now.size)
             return GONE if now is None else "" if state[1] <= size and _has_part(path, *state) else CHANGED

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping
 from time import time_ns
 from typing import Any, NamedTuple
 
+from tasksprint.executor.resume.file_states import current_stamp_of
 from tasksprint.executor.resume.process_state import ProcessState
-from tasksprint.observer.events import stamp_of
 from tasksprint.pickling.module_locations import Location, location_of
 from tasksprint.trees.scope import BYTECODE
 from tasksprint.worker.packages import distributions
@@ -81,7 +81,7 @@ class SenderState(ProcessState):
         return all(map(self._is_older, [place.file] if kind == MODULE else _files_of(place)))
 
     def _is_older(self, path: str) -> bool:
-        return (stamp := stamp_of(os.fsencode(path))) is not None and stamp.changed_ns < self._sender.began_ns
+        return (stamp := current_stamp_of(os.fsencode(path))) is not None and stamp.changed_ns < self._sender.began_ns
 
 
 def _module_path() -> list[str]:
