@@ -69,13 +69,17 @@ def is_on_network(path: str) -> bool:
 
 def mount_of(path: str) -> tuple[str, list[str]]:
     """Return the type and the options of a path's file system. Outside Linux, both are empty."""
-    real = os.path.realpath(path)
-    with suppress(OSError, KeyError), open("/proc/self/mounts", errors="surrogateescape") as mounts:
-        places = {it[1].replace("\\040", " "): (it[2], it[3].split(",")) for it in map(str.split, mounts)}
-        while real not in places and real != "/":
-            real = os.path.dirname(real)
-        return places[real]
-    return "", []
+    real, places = os.path.realpath(path), mounts()
+    while real not in places and real != "/":
+        real = os.path.dirname(real)
+    return places.get(real, ("", []))
+
+
+def mounts() -> dict[str, tuple[str, list[str]]]:
+    """Return the type and the options for each mount point."""
+    with suppress(OSError), open("/proc/self/mounts", errors="surrogateescape") as lines:
+        return {it[1].replace("\\040", " "): (it[2], it[3].split(",")) for it in map(str.split, lines)}
+    return {}
 
 
 def _directory_at(path: str) -> str:

@@ -17,7 +17,7 @@ from tasksprint.limits import FILE_FRESH_MS, KIB, REHASHED_BYTES_PER_MS
 from tasksprint.pickling import call_inputs, file_memory, unpickling
 from tasksprint.sdk.files import File
 from tasksprint.sdk.machine_faults import Unfit
-from tasksprint.trees import sharing
+from tasksprint.trees import nfs_appends, sharing
 from tasksprint.trees.recognition import Recognition
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.sharing import NeedsCopy
@@ -84,6 +84,8 @@ class ScriptDirectory:
         self._last_task = 0  # The latest task that has run the user's code to its end.
         self.is_in_place = self._stays(request)
         os.umask(scope.umask)
+        if self.is_in_place and scope.marks:  # A local Executor has none.
+            nfs_appends.lock_appends(has_open_files=False)
         if request is not None and not self.is_in_place:
             self.copy = self._new_copy(request)
             self._last_change = _last_change_of(self.copy, work.job_folder)

@@ -29,7 +29,7 @@ from tasksprint.limits import KIB, MIB
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.own_files import own_files
-from tasksprint.trees import recognition, sharing
+from tasksprint.trees import nfs_appends, recognition, sharing
 from tasksprint.trees.scope import Scope
 from tasksprint.trees.versions import Versions
 from tasksprint.view.vocabulary import Restart
@@ -183,6 +183,8 @@ class ScriptDirectory:
                 self._machines = self._judge(self._job.thread.in_loop(self._ask(waits=False)) or set())
                 if waits and self._machines is Machines.ASSUMED:
                     self._machines = self._judge(self._job.thread.in_loop(self._ask(waits=True)) or {False})
+            if self._machines is not Machines.COPY:
+                nfs_appends.lock_appends(has_open_files=True)
 
     def _must_copy(self) -> bool:
         """Only a copy shows a file under another name, and gives a long-running cluster's `outputs=` their meaning."""
