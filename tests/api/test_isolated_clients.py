@@ -64,7 +64,7 @@ def project(tmp_path, monkeypatch):
 @pytest.mark.slow
 def test_executor_mapreduce_sends_its_input_files(isolated):
     with isolated.executor(files=[]) as executor:
-        assert not executor.submit(os.path.exists, os.path.abspath("text")).result()
+        assert "does not have 'text'" in str(executor.submit(os.path.exists, os.path.abspath("text")).exception())
         pairs = executor.mapreduce(
             "text", map=lambda line: [(word, 1) for word in line.split()], reduce=lambda word, ones: [(word, sum(ones))]
         )
