@@ -243,7 +243,7 @@ class Session:
             # A job that has tasks continues their numbering. For a new job, the counters may already be in use.
             if (first := job.first_task) > 1:
                 self.open_calls.numbers, self.data.numbers = itertools.count(first), itertools.count(first)
-                self.residents.find_earlier()
+                self.residents.find_earlier(self.named.changes.have_arrived)
             self.named.adopt_running()
             job.calls.on_waiting = self.residents.post_office.listen
             job.calls.restart_listeners += runner.on_restart, self.residents.on_restart, self.directory.on_restart
@@ -288,6 +288,7 @@ class Session:
 
     async def _end_workers(self) -> None:
         self.runner.leases.end()
+        await self.named.changes.wait()
         await WorkerEnds(self.job, self.files).end_all()
 
     def _begin_shutdown(self, at_once: bool, waits_for_threads: bool) -> None:

@@ -52,6 +52,8 @@ from tasksprint.wire.results import Piece
 
 ACK_DELAY_MS = 200  # Received outcomes are acknowledged with the next batch, or after this delay.
 ACK_BYTES = limits.MIB  # Outcomes are acknowledged immediately once this many bytes are unacknowledged.
+# An outcome that is held back is acknowledged once this much has followed it, or the leader would stop sending.
+HELD_BYTES = limits.LINK_BUFFER_BYTES // 8
 CLOSE_S = 5.0  # How long `close` waits for the cluster's confirmation.
 GRACE_MIN_S = 5.0
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
@@ -88,7 +90,10 @@ class CallerJob:
         self.has_history = False  # Whether the cluster has sent all outcomes of earlier processes.
         self._last_received = 0  # The number of the last event received.
         self._last_acknowledged = 0  # The number of the last event acknowledged to the cluster.
-        self._unacknowledged_bytes = 0
+        self._unacknowledged_bytes = self._received_bytes = 0
+        self._holds_back: Callable[[End], bool] = lambda end: False
+        # The tasks whose outcomes are held back, oldest first, each with the last event and the bytes before it.
+        self._held: dict[int, tuple[int, int]] = {}
         # A pair: the number of this process's actions that have taken effect, and the job's latest event number at that
         # time.
         self._settled = (0, 0)
@@ -121,6 +126,7 @@ class CallerJob:
         *,
         grace_s: float = limits.GRACE_S,
         outlasts_close: bool = False,
+        holds_back: Callable[[End], bool] = lambda end: False,
     ) -> CallerJob:
         """Start a job, or take over the job that runs under `name`. Its ended calls are then reported again.
 
@@ -128,6 +134,8 @@ class CallerJob:
         heard nothing from this process for `grace_s` seconds, which may be `math.inf`. Such a job ends within seconds
         when its connection closes, as it does when this process is killed, unless `outlasts_close` is true or the
         connection leads through one of our SSH tunnels.
+
+        The cluster keeps each outcome that `holds_back` chooses for a later caller, until `acknowledge` is called.
 
         Raises ClusterError, also if another caller of that name is still connected. Raises ValueError for a grace time
         under GRACE_MIN_S.
@@ -140,6 +148,7 @@ class CallerJob:
         )
         await put_program(connection, spec, program)
         calls = cls(connection, spec, new_job_id(), outlasts_close)
+        calls._holds_back = holds_back
         calls._connection_task = calls._loop.create_task(calls._stay_connected())
         try:
             await calls._opened.wait()
@@ -273,6 +282,21 @@ class CallerJob:
         ends, self._ends = self._ends, []
         return ends
 
+    def is_held_back(self, task: int) -> bool:
+        return task in self._held
+
+    def acknowledge(self, task: int) -> None:
+        """Let the cluster forget the outcome of a task, if `holds_back` has chosen it."""
+        if self._held.pop(task, None) is not None:
+            self._loop.call_later(ACK_DELAY_MS / 1000, self._acknowledge_events)
+
+    def _last_handled(self) -> int:
+        """Return the number of the last event that may be acknowledged."""
+        for event, received_bytes in self._held.values():
+            if self._received_bytes - received_bytes < HELD_BYTES:
+                return event
+        return self._last_received
+
     async def query(self, query: queries.Query) -> Any:
         """Return the leader's answer to a query, waiting for as long as the job does. Raises ClusterError."""
         while True:
@@ -347,12 +371,13 @@ class CallerJob:
             self._flushing = self._loop.call_later(max(due_ms - now_ms, 1) / 1000, self._flush)
 
     def _send(self, link: Link, number: int, actions: bytes) -> None:
-        self._last_acknowledged, self._unacknowledged_bytes, self._sent_ms = self._last_received, 0, self._now_ms()
+        self._last_acknowledged, self._unacknowledged_bytes, self._sent_ms = self._last_handled(), 0, self._now_ms()
         counts = None
         if self._is_finishing or self._sent_ms >= self._counts_due_ms:
             counts, self._counts_due_ms = self.count_calls(self._sent_ms), self._sent_ms + COUNTS_MS
             self._send_failures(link)
-        link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._last_received, actions, counts)))
+        message = wire.SendCalls(self._job, self._session, number, self._last_acknowledged, actions, counts)
+        link.send(wire.encode(message))
 
     def _send_failures(self, link: Link) -> None:
         while (first := self._failures_sent) < len(self.failed_calls):
@@ -361,7 +386,7 @@ class CallerJob:
             link.send(wire.encode(wire.SendCalls(self._job, self._session, 0, 0, b"", None, some, first)))
 
     def _acknowledge_events(self) -> None:
-        if self._last_received > self._last_acknowledged and self._leader.open is not None and not self._over:
+        if self._last_handled() > self._last_acknowledged and self._leader.open is not None and not self._over:
             self._send(self._leader.open, 0, b"")
 
     def _send_heartbeat(self) -> None:
@@ -442,7 +467,9 @@ class CallerJob:
             self.on_waiting()
         self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
-            self._last_received = message.last_event
+            for end in filter(self._holds_back, message.ends):
+                self._held[end.task] = self._last_received, self._received_bytes
+            self._last_received, self._received_bytes = message.last_event, self._received_bytes + size
             self._ends += [self._failures.explained(end) if end.state == "failed" else end for end in message.ends]
             for withdrawn in self._withdrawals.values():
                 withdrawn.update(end.task for end in message.ends if end.error == WITHDRAWN)

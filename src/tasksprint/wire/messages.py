@@ -516,6 +516,7 @@ class CallEnd(Struct, array_like=True, frozen=True, gc=False):
     address: str = ""
     is_cached: bool = False  # Whether a client keeps the whole result for later jobs.
     failed_on: str = ""  # For a task that has failed, the client of its last failed attempt, if it has had one.
+    is_released: bool = False  # Whether a caller has given up the result since.
 
 
 class CallsEnded(WireMessage, tag="calls_ended", frozen=True, gc=False):

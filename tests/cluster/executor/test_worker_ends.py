@@ -1,4 +1,4 @@
-"""What workers do after their last call, the programs that calls leave running, and the files of calls that crash."""
+"""The files that no result of a call brings: those of the end of a worker, of a crash, and for a killed script."""
 
 import atexit
 import os
@@ -285,3 +285,43 @@ def test_the_files_of_a_method_that_times_out_arrive(remote):
         assert type(solver.solve("b", 100).exception()) is CallTimeout
         solver.solve("c", 0).result()
     assert read("shared").split() == ["a", "b", "c"]
+
+
+# --- A named script that is killed ---
+
+SHOP = """
+import os, sys, time, tasksprint
+from tasksprint.executor.actors.resident import Resident
+
+class Book:
+    count = 0
+
+    def add(self, line):
+        time.sleep(0.3)
+        with open("book", "a") as file:
+            print(line, " " * {size}, file=file)
+        self.count += 1
+
+    def total(self):
+        return self.count, open("book").read().split()
+
+with tasksprint.Executor(name="shop-{size}", **{options!r}) as ex:
+    book = ex.named_actor("book", Book)
+    if sys.argv[1] == "first":
+        book.add("a").result()
+        book.add("b").result()
+        Resident.deliver = lambda *_: os._exit(9)
+        book.add("c").result()
+    print(*book.total().result())
+"""
+
+
+@pytest.mark.parametrize("size", [0, 100_000])
+@pytest.mark.slow
+def test_the_next_script_gets_the_files_of_an_actor(remote, size):
+    Path("main.py").write_text(SHOP.format(size=size, options={name: str(value) for name, value in remote.items()}))
+    assert subprocess.run([sys.executable, "main.py", "first"], check=False, timeout=60).returncode == 9
+    assert read("book").split() == ["a", "b"]
+    for _ in range(2):
+        assert subprocess.check_output([sys.executable, "main.py", "next"], timeout=60) == b"3 ['a', 'b', 'c']\n"
+        assert read("book").split() == ["a", "b", "c"]

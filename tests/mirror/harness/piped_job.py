@@ -133,6 +133,9 @@ class PipedJob:
     def release(self, tasks):
         pass
 
+    def acknowledge(self, task):
+        pass
+
     async def query(self, query):
         raise ClusterError(f"the Executor has made a query, {ADVICE}")
 

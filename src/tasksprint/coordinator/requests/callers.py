@@ -319,7 +319,7 @@ def end_of(machine: Machine, job: JobState, event: Event) -> wire.CallEnd:
     source = (attempt, holders[0][1]) if holders else (0, "")
     is_cached = task is not None and bool(task.identity) and result_cache.is_on_client(machine.world, job, task)
     failed_on = task.shunned[-1] if task is not None and state == "failed" and task.shunned else ""
-    about = event.error, size, client, event.name, *source, is_cached, failed_on
+    about = event.error, size, client, event.name, *source, is_cached, failed_on, task is None or task.released
     return wire.CallEnd(event.task, state, event.values, *about)
 
 

@@ -551,7 +551,7 @@ class ActorChain(Resident):
         calls = [call for _, call in sorted(unanswered + states.awaited, key=lambda each: each[0])]
         self._kill_steps()
         for step in states.held:
-            self.residents.files.discard(step.arrival)
+            self.discard_change(step)
         for task in {*states.tasks, self._states.confirmed.task} - {states.safe}:
             self.residents.release(task)
         self._states, self._schedule = SavedStates(), SaveSchedule(self._schedule.mode)
@@ -772,7 +772,7 @@ class ActorChain(Resident):
             self.send_soon()
         if row.get("declined") and not self._is_restarting:
             self._make_way_for_restart(row["declined"])
-        if self._is_adopting and _has_settled(row):
+        if self._is_adopting and _has_settled(row) and self.residents.has_files_of(row["last"]):
             self._finish_adoption(row)
         elif self.pool is not None and self.is_ready and row["state"] in (ActorState.WAITING, ActorState.UNPLACEABLE):
             self._hand_back()
@@ -866,7 +866,8 @@ class ActorChain(Resident):
         self._leased.forget()
         self._constructor, self._states.awaited = None, []
         self.queue.clear()
-        self._states.held.clear()
+        while self._states.held:
+            self.discard_change(self._states.held.pop())
         self._states.history.clear()
         if self.pool is not None:
             self.pool.on_member_stopped(self, calls, has_changes=bool(self._states.answered))

@@ -2,7 +2,7 @@
 
 import logging
 from collections import deque
-from collections.abc import MutableMapping, Sequence
+from collections.abc import Callable, MutableMapping, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -71,6 +71,7 @@ class Services(Protocol):
     live: dict[Resident, None]
     warned: set[tuple[object, ...]]
     failures: MutableMapping[int, BaseException]
+    has_files_of: Callable[[int], bool]
 
     @property
     def has_handles(self) -> bool: ...
@@ -231,6 +232,7 @@ class Resident:
     def deliver(self, step: SentStep, what: object) -> Exception | None:
         """Apply the step's change, if it has one. Return the exception for its calls if that fails."""
         arrival, step.arrival = step.arrival, Arrival()
+        self.calls.acknowledge(step.task)  # This takes effect in a later turn of the loop.
         if not arrival:
             return None
         self.tasks.files.delivered = max(self.tasks.files.delivered, step.task)
@@ -248,9 +250,13 @@ class Resident:
         self._send_now()
         self.residents.thread.notify()
 
+    def discard_change(self, step: SentStep) -> None:
+        self.residents.files.discard(step.arrival)
+        self.calls.acknowledge(step.task)
+
     def abandon(self, step: SentStep) -> None:
         """Ignore the end of a step that is no longer in `flight`."""
-        self.residents.files.discard(step.arrival)
+        self.discard_change(step)
         self.residents.job.ignore(step.task)
         self.residents.release(step.task)
 

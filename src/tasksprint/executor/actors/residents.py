@@ -64,6 +64,8 @@ class Residents:
         # The errors of the failed actors, by `id`, until a call raises one.
         self.failures: MutableMapping[int, BaseException] = WeakValueDictionary()
         self.warned: set[tuple[object, ...]] = set()
+        # Whether the changes up to that of an earlier script's step have been applied.
+        self.has_files_of: Callable[[int], bool] = lambda task: True
         self._releases: list[int] = []
         self._is_release_scheduled = False
 
@@ -175,8 +177,11 @@ class Residents:
         self._flush_releases()
 
     def _flush_releases(self) -> None:
-        self.job.calls.release(self._releases)
-        self._releases = []
+        """A step whose change has not been applied stays, in case this script is killed."""
+        calls, tasks, self._releases = self.job.calls, self._releases, []
+        calls.release([each for each in tasks if not calls.is_held_back(each)])
+        for each in filter(calls.is_held_back, tasks):
+            self.release(each)
 
     def add_again(self, resident: Resident) -> None:
         with self.thread.lock:
@@ -228,8 +233,9 @@ class Residents:
 
     # --- The session's thread: startup and shutdown ---
 
-    def find_earlier(self) -> None:
+    def find_earlier(self, has_files_of: Callable[[int], bool]) -> None:
         """Look for the actors that earlier Executors of this name have left."""
+        self.has_files_of = has_files_of
         self._earlier = asyncio.create_task(self._list_earlier())
         self._earlier.add_done_callback(lambda task: task.cancelled() or task.exception())
 

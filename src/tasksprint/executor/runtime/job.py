@@ -16,6 +16,7 @@ from tasksprint.executor.runtime.output_readers import OutputReaders
 from tasksprint.executor.runtime.output_relay import OutputRelay
 from tasksprint.executor.runtime.package_warnings import LeftOutWarnings
 from tasksprint.executor.runtime.restart_warnings import RestartWarnings
+from tasksprint.executor.runtime.task_builder import is_step_with_change
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.limits import AUTOSCALER_REACTS_S, NAME_CHARS
@@ -61,7 +62,12 @@ class ExecutorJob:
             await cluster.listening()
         spec = JobSpec(settings.name or _script_name(), [], NODE, b"null", settings.seed)
         self.calls = await CallerJob.open(
-            cluster.connection, spec, settings.name, grace_s=settings.grace_s, outlasts_close=settings.outlasts_close
+            cluster.connection,
+            spec,
+            settings.name,
+            grace_s=settings.grace_s,
+            outlasts_close=settings.outlasts_close,
+            holds_back=is_step_with_change if settings.name else lambda end: False,
         )
         self.calls.results.parent_folder, self.first_task = cluster.folder, self.calls.next_task
         self.calls.is_temporary = self.backend.is_temporary
@@ -152,6 +158,8 @@ class ExecutorJob:
     def _on_task_end(self, end: End) -> None:
         if (handler := self._handlers.pop(end.task, None)) is not None:  # A task that only holds data has none.
             handler(end)
+        elif end.task >= self.first_task:
+            self.calls.acknowledge(end.task)
 
 
 def _script_name() -> str:

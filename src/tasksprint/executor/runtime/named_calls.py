@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from tasksprint.executor.futures import Call
 from tasksprint.executor.runtime.call_runner import CallRunner
+from tasksprint.executor.runtime.earlier_changes import EarlierChanges
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.task_builder import is_call
@@ -33,6 +34,7 @@ class NamedCalls:
         self._job, self._open, self._runner = job, open_calls, runner
         self.loaded: Future[None] = Future()  # Resolved when the outcomes of the earlier calls have arrived.
         self.holder: Holder | None = None
+        self.changes = EarlierChanges(job, runner.files, self.loaded.done)
         # Under the lock:
         self._calls: dict[int, Call[Any]] = {}  # By call number.
         # The session's thread:
@@ -92,6 +94,7 @@ class NamedCalls:
 
     def adopt_running(self) -> None:
         calls = self._job.calls
+        self.changes.begin()
         if self.holder is not None and self._job.settings.name:
             self.holder.load(calls.job_id, self._job.first_task)
         # The cluster sends only the first few names. The others arrive with the outcomes.
@@ -104,6 +107,8 @@ class NamedCalls:
 
     def adopt_ended(self, end: End) -> None:
         """Create the future for an outcome, if its task had ended before this process attached."""
+        if end.task < self._job.first_task:
+            self.changes.on_end(end)
         if end.task < self._job.first_task and end.task not in self._running:
             self._missing -= 1
             self._adopt(end.task, end.name)

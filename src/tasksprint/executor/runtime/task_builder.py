@@ -14,6 +14,7 @@ from tasksprint.pickling.translation import PYTHON
 from tasksprint.view.operations import GIVEN, StartTask
 from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
+from tasksprint.wire.messages import CallEnd
 from tasksprint.worker.file_requests import FILES, PASSED, WROTE
 
 # Each input of a call is identified by a number. The numbers of the script's own calls and uploaded data are above
@@ -133,6 +134,10 @@ def remains_task(task: int, labels: list[str], failed: int) -> StartTask:
 def is_call(task_name: str) -> bool:
     """Return whether a task with this name is one of the calls that a named Executor lists."""
     return task_name not in (GIVEN, MODULES) and not task_name.startswith(STEP_PREFIX)
+
+
+def is_step_with_change(end: CallEnd) -> bool:
+    return WROTE in end.values and end.name.startswith(STEP_PREFIX)
 
 
 def seed_of(seed: int, number: int, ticket: Ticket | None = None) -> int:
