@@ -241,6 +241,8 @@ class ScriptDirectory:
         return nullcontext() if self.copy is None else self.copy.guard.forgiving()
 
     def initializing(self) -> AbstractContextManager[None]:
+        if self._last_change is not None:
+            self._last_change.before_call()
         return nullcontext() if self.copy is None else self.copy.guard.setting_up()
 
     def on_end(self, value: object = None) -> None:
@@ -270,6 +272,8 @@ class ScriptDirectory:
             self._has_path = has_path
         with self._work.using_disk("prepare the copy of the script's directory"):
             copy.begin()
+        if self._last_change is not None:
+            self._last_change.before_call()
         self.begin_trail()
         copy.guard.resume()
 

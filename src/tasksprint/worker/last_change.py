@@ -34,9 +34,14 @@ class LastChange:
         """Create this before any of the user's code runs."""
         self._copy, self._folder = copy, f"{job_folder}/{ENDS}"
         self._own_pipes = left_programs.pipes_of([os.getpid()])
-        self._handlers = atexit._ncallbacks()
+        self._handlers: int | None = None  # The number of exit handlers that imports have registered.
         self._forks = left_programs.fork_mark()  # As it was when no program was running.
         self._was_busy = False  # Whether a thread or a program has outlasted a call.
+
+    def before_call(self) -> None:
+        """Prepare for a call or the initializer."""
+        if self._handlers is None:
+            self._handlers = atexit._ncallbacks()
 
     def after_call(self, *, has_more: bool) -> bool:
         """Return whether a thread, a program or an exit handler may still need the files that a call has written."""
@@ -44,7 +49,7 @@ class LastChange:
         self._copy.pin(path for pid in programs for path in left_programs.used_by(pid))
         is_busy = bool(programs) or _has_threads()
         self._was_busy |= is_busy
-        return is_busy or (not has_more and atexit._ncallbacks() > self._handlers)
+        return is_busy or (not has_more and atexit._ncallbacks() != self._handlers)
 
     def _programs(self) -> list[int]:
         if (forks := left_programs.fork_mark()) is not None and forks == self._forks:
