@@ -2,9 +2,9 @@
 
 import os
 import stat
-import sys
-from contextlib import suppress
 from typing import NamedTuple
+
+from tasksprint.observer.muting import unseen
 
 # The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
 # followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.
@@ -19,9 +19,6 @@ WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED | ALTERED
 PACKAGE, HINDERED, BLIND, SEARCHED = (1 << bit for bit in range(11, 15))
 # Libraries start these programs only to look around.
 PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
-
-# With these flags, which have no effect on reading a file, `open` does not stop. That saves most of its time.
-UNOBSERVED = os.O_DSYNC | os.O_ASYNC | os.O_NOCTTY
 
 
 class Stamp(NamedTuple):
@@ -55,24 +52,12 @@ class Event(NamedTuple):
 def stamp_of(path: bytes) -> Stamp | None:
     link = b""
     try:
-        if stat.S_ISLNK((about := os.lstat(path)).st_mode):
+        if stat.S_ISLNK((about := os.lstat(path, dir_fd=unseen(path))).st_mode):
             link = os.readlink(path)
             about = os.stat(path)
     except OSError, ValueError:
         return Stamp(0, 0, 0, 0, 0, link) if link else None
     return stamp_from(about, link)
-
-
-def own_stamp_of(path: bytes) -> Stamp | None:
-    """Like `stamp_of`, but quicker in an observed process."""
-    if sys.platform == "linux":
-        with suppress(OSError, ValueError):
-            descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | UNOBSERVED)
-            about = os.fstat(descriptor)
-            os.close(descriptor)
-            if not stat.S_ISLNK(about.st_mode):
-                return stamp_from(about)
-    return stamp_of(path)
 
 
 def stamp_from(about: os.stat_result, link: bytes = b"") -> Stamp:

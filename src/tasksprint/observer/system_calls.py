@@ -15,8 +15,8 @@ from tasksprint.observer.events import (
     REPLACED,
     STARTED,
     TESTED,
-    UNOBSERVED,
 )
+from tasksprint.observer.muting import UNSEEN
 
 BY_FLAGS, BY_STRUCTURE, BY_LENGTH = -1, -2, -3  # The use follows from the argument after the path.
 NONE = -1
@@ -104,7 +104,7 @@ IO_URING_SETUP = 425
 AT_SYMLINK_NOFOLLOW, AT_EMPTY_PATH = 0x100, 0x1000
 
 # The instructions of classic BPF, the offsets in `struct seccomp_data`, and a filter's verdicts.
-_LOAD, _AND, _IF_EQUAL, _IF_SET, _RETURN = 0x20, 0x54, 0x15, 0x45, 0x06
+_LOAD, _IF_EQUAL, _IF_SET, _RETURN = 0x20, 0x15, 0x45, 0x06
 _NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16
 _ALLOW, _TRACE, _FAIL = 0x7FFF0000, 0x7FF00000, 0x00050000
 _instruction = struct.Struct("HBBI")
@@ -124,8 +124,8 @@ def filter_for(machine: Machine) -> bytes:
         if call.flags != NONE:
             test = [(_LOAD, 0, 0, _ARGUMENTS + 8 * call.flags), (_IF_SET, 0, 1, AT_EMPTY_PATH)]
             body = [*test, (_RETURN, 0, 0, _ALLOW), *body]
-        elif call is CALLS["openat"]:
-            test = [(_LOAD, 0, 0, _ARGUMENTS + 8 * 2), (_AND, 0, 0, UNOBSERVED), (_IF_EQUAL, 0, 1, UNOBSERVED)]
+        if NONE not in (first := call.operands[0])[:2]:
+            test = [(_LOAD, 0, 0, _ARGUMENTS + 8 * first.folder), (_IF_EQUAL, 0, 1, UNSEEN)]
             body = [*test, (_RETURN, 0, 0, _ALLOW), *body]
         program += [(_IF_EQUAL, 0, len(body), number), *body]
     return b"".join(_instruction.pack(*each) for each in [*program, (_RETURN, 0, 0, _ALLOW)])

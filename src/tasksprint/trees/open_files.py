@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 
+from tasksprint.observer.muting import unseen
 from tasksprint.trees.memory_maps import Region, shared_regions
 
 
@@ -59,7 +60,7 @@ class OpenFiles:
             if flags & (os.O_ACCMODE | os.O_APPEND) == os.O_RDWR:
                 yield descriptor
                 return
-        descriptor = os.open(path, access | os.O_NONBLOCK)
+        descriptor = os.open(path, access | os.O_NONBLOCK, dir_fd=unseen(path))
         try:
             yield descriptor
         finally:

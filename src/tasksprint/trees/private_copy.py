@@ -9,10 +9,11 @@ import shutil
 import stat
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import takewhile
 
 from tasksprint.limits import MIB
+from tasksprint.observer.muting import unseen
 from tasksprint.trees import memory_maps, watcher
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, PLACEHOLDER, Blob, Entry, starts_with
 from tasksprint.trees.open_files import OpenFiles, write_at
@@ -148,7 +149,7 @@ class PrivateCopy:
             os.symlink(self.local_target(os.fsdecode(entry.target)), at)
         elif entry.kind == DIRECTORY:
             if about is None:
-                os.mkdir(at)
+                os.mkdir(at, dir_fd=unseen(at))
             os.chmod(at, entry.mode | stat.S_IRWXU)  # The client must be able to delete the copy.
         else:
             maps = [] if about is None else files.maps(about)
@@ -227,7 +228,7 @@ class PrivateCopy:
 
 
 def _create_file(at: str, entry: Entry, tree: Tree, mode: int) -> None:
-    descriptor = os.open(at, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    descriptor = os.open(at, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=unseen(at))
     try:
         _fill(descriptor, entry, tree, 0, mode, is_new=True)
     finally:
@@ -252,7 +253,7 @@ def _fill(descriptor: int, entry: Entry, tree: Tree, kept: int, mode: int, *, is
 
 def _is_intact(path: str, entry: Entry) -> bool:
     try:
-        with open(path, "rb", 0) as file:
+        with open(path, "rb", 0, opener=partial(os.open, dir_fd=unseen(path))) as file:
             return os.fstat(file.fileno()).st_size == entry.size and starts_with(file.fileno(), entry.blobs)
     except PermissionError:
         return True
@@ -267,16 +268,16 @@ def kind_of(about: os.stat_result) -> int:
 
 def lstat(path: str) -> os.stat_result | None:
     try:
-        return os.lstat(path)
+        return os.lstat(path, dir_fd=unseen(path))
     except FileNotFoundError, NotADirectoryError:
         return None
 
 
 def remove(path: str) -> None:
     """Remove whatever is at a path, even a directory that its owner may not change."""
-    if not os.path.isdir(path) or os.path.islink(path):
+    if (about := lstat(path)) is None or not stat.S_ISDIR(about.st_mode):
         with suppress(FileNotFoundError):
-            os.unlink(path)
+            os.unlink(path, dir_fd=unseen(path))
         return
     try:
         shutil.rmtree(path)

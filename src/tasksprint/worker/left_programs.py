@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
+from tasksprint.observer.muting import unseen
 from tasksprint.trees.scope import is_below
 
 
@@ -43,9 +44,9 @@ def running(folder: str = "", *, in_namespace: bool = False) -> list[int]:
     launchers = 1, os.getppid()  # In a sandbox, they are in the group too.
     for pid in {*map(int, filter(str.isdecimal, os.listdir("/proc")))} - {os.getpid(), *launchers}:
         with suppress(OSError):  # The process may have ended, or belong to another user.
-            is_ours = os.getpgid(pid) == group or (mounts and os.readlink(f"/proc/{pid}/ns/mnt") == mounts)
-            is_ours = is_ours or (folder and is_below(os.readlink(f"/proc/{pid}/cwd"), folder))
-            if is_ours and os.readlink(f"/proc/{pid}/exe"):  # A zombie has no link.
+            is_ours = os.getpgid(pid) == group or (mounts and _link(f"/proc/{pid}/ns/mnt") == mounts)
+            is_ours = is_ours or (folder and is_below(_link(f"/proc/{pid}/cwd"), folder))
+            if is_ours and _link(f"/proc/{pid}/exe"):  # A zombie has no link.
                 found.append(pid)
     return sorted({*found} - {_observer()}) if found else []
 
@@ -72,7 +73,7 @@ def written_by(pid: int) -> list[Written]:
 def used_by(pid: int) -> list[str]:
     """Return the working directory of a process, and the files that it has open for writing."""
     with suppress(OSError):
-        return [os.readlink(f"/proc/{pid}/cwd"), *(each.path for each in written_by(pid))]
+        return [_link(f"/proc/{pid}/cwd"), *(each.path for each in written_by(pid))]
     return []
 
 
@@ -97,7 +98,11 @@ def _descriptors(pid: int) -> Iterator[tuple[int, str, int]]:
     with suppress(OSError):
         for name in os.listdir(f"/proc/{pid}/fd"):
             with suppress(OSError):
-                target = os.readlink(f"/proc/{pid}/fd/{name}")
+                target = _link(f"/proc/{pid}/fd/{name}")
                 with open(f"/proc/{pid}/fdinfo/{name}", "rb") as about:
                     flags = next(int(line.split()[1], 8) for line in about if line.startswith(b"flags:"))
                 yield int(name), target, flags
+
+
+def _link(path: str) -> str:
+    return os.readlink(path, dir_fd=unseen(path))

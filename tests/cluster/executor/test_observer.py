@@ -83,6 +83,28 @@ def test_a_program_that_outlives_its_call_and_the_script_goes_on(local):
 
 
 @pytest.mark.slow
+def test_comparing_a_file_releases_no_lock_of_the_worker_or_of_the_script(local):
+    local.script("""
+        import fcntl
+        @functools.cache
+        def locked(name):
+            fcntl.lockf(file := open(name, "r+"), fcntl.LOCK_EX)
+            return file
+        def is_locked(name):
+            text = f"import fcntl; fcntl.lockf(open({name!r}, 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+            return bool(subprocess.run([sys.executable, "-c", text], capture_output=True).returncode)
+        held = open("a", "r+")
+        fcntl.lockf(held, fcntl.LOCK_EX)
+        with Executor() as ex:
+            ex.submit(Path("a").read_text).result()
+            ex.submit(lambda _: locked("b").read(), sys.argv).result()
+            print(is_locked("a"), is_locked("b"))
+    """)
+    local.write({"a": "1", "b": "2"})
+    assert [local.run(each).out for each in "12"] == ["True True"] * 2
+
+
+@pytest.mark.slow
 def test_a_timeout_ends_the_call_and_its_program(local):
     local.script("""
         with Executor() as ex:

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_128
 
 from tasksprint.limits import MIB
-from tasksprint.observer.events import UNOBSERVED, Stamp
+from tasksprint.observer.events import Stamp
+from tasksprint.worker.uses import reading
 
 # A fact is a kind, a name and a state. The name of a file is relative if it lies in the script's working directory.
 #
@@ -81,13 +82,10 @@ def digest_of(path: bytes, start: int, end: int) -> bytes:
     """Return the digest of a part of a file, or b"" if that cannot be read."""
     found = xxh3_128()
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | UNOBSERVED)
-        try:
+        with reading.opened(path) as descriptor:
             while start < end and (block := os.pread(descriptor, min(end - start, MIB), start)):
                 found.update(block)
                 start += len(block)
-        finally:
-            os.close(descriptor)
     except OSError:
         return b""
     return found.digest() if start == end else b""

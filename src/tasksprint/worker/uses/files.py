@@ -14,7 +14,7 @@ from time import time_ns
 
 from tasksprint.limits import KIB, MIB
 from tasksprint.observer import events
-from tasksprint.observer.events import Event, Stamp, own_stamp_of
+from tasksprint.observer.events import Event, Stamp, stamp_of
 from tasksprint.trees.scope import Scope, is_below_any, parents
 from tasksprint.worker.uses import facts
 from tasksprint.worker.uses.facts import TICK_NS, Fact
@@ -77,7 +77,7 @@ class FileFacts:
         most_bytes, written = max(DIGESTED_BYTES, int(took_s * DIGESTED_BYTES_PER_S)), dict[bytes, tuple[int, Stamp]]()
         for path, use in uses.items():
             is_writing = bool(use.flags & events.WRITING)
-            now = own_stamp_of(path) if is_writing else use.before
+            now = stamp_of(path) if is_writing else use.before
             if is_writing and now is not None and now.is_file:
                 written[path] = events.APPENDED if use.flags & events.APPENDED else events.UPDATED, now
             if is_writing and (not _is_same(use.before, now) or (is_call and self._hides_writes(path, took_s))):
@@ -161,7 +161,7 @@ class FileFacts:
         if now.is_directory and use.flags & events.MOVED and not now.link:
             for each in os.listdir(path):
                 inner = path + b"/" + each
-                yield from self._of_output(inner, use, own_stamp_of(inner), most_bytes)
+                yield from self._of_output(inner, use, stamp_of(inner), most_bytes)
 
     def _keep(self, written: dict[bytes, tuple[int, Stamp]]) -> None:
         """Find out which of these files are still open, since a write to those takes no path."""
@@ -186,7 +186,7 @@ def _is_same(before: Stamp | None, now: Stamp | None) -> bool:
 def _digest(path: bytes, stamp: Stamp) -> bytes:
     """Return the digest of an input, or b"" if it has changed since the call saw it."""
     digest = facts.digest_of(path, 0, stamp.size)
-    return digest if own_stamp_of(path) == stamp else b""
+    return digest if stamp_of(path) == stamp else b""
 
 
 _kept_digest = lru_cache(DIGESTS_KEPT)(_digest)
