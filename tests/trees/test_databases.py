@@ -1,5 +1,6 @@
 """SQLite databases with a write-ahead log that the script has open."""
 
+import os
 import sqlite3
 from contextlib import closing
 from functools import partial
@@ -52,3 +53,22 @@ def test_a_call_that_writes_is_refused(new_script, statements, statement):
     with pytest.raises(Conflict, match="which the script has open"):
         Worker(new_script()).call(partial(run, statement))
     assert database.execute("select n from t").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("is_link", [False, True])
+@in_child
+def test_a_database_that_is_named_or_linked_comes_with_its_log(new_script, is_link):
+    if is_link:
+        os.symlink("../real", "db")
+    opened().close()
+    worker, count = Worker(script := new_script(None if is_link else ["db"])), partial(run, COUNT)
+    assert worker.run(count)[0] == [(1,)]
+    with closing(sqlite3.connect(script.here / "db", autocommit=True)) as database:
+        for number in 2, 3:
+            database.execute("insert into t values (0)")
+            assert worker.run(count) == ([(number,)], b"")
+        if is_link:  # The new file must not get the log of the link's target.
+            os.chdir(script.here)
+            os.unlink("db")
+            opened().close()
+            assert worker.run(count)[0] == [(1,)]

@@ -14,11 +14,12 @@ from itertools import chain, islice, repeat
 from xxhash import xxh3_128_digest
 
 from tasksprint.trees.comparison import Comparison
+from tasksprint.trees.database_logs import LOG
 from tasksprint.trees.entries import FILE, METADATA, blocks_of
 from tasksprint.trees.packs import DamagedPack
 from tasksprint.trees.private_copy import PrivateCopy, Tree, lstat
 
-LOG, INDEX = "-wal", "-shm"
+INDEX = "-shm"
 LOG_MAGIC = b"\x37\x7f\x06"
 _HEADER = struct.Struct(">8xI4x8s8x")  # The size of a page, and the salt.
 _FRAME = struct.Struct(">II8s8x")  # The page's number, the number of pages if this is a commit, and the salt.

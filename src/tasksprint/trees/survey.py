@@ -20,6 +20,7 @@ from time import monotonic
 from tasksprint.basics import attribute_cache, leftovers
 from tasksprint.basics.credential_places import is_credential_place
 from tasksprint.trees import entries, sharing, watcher
+from tasksprint.trees.database_logs import LOG, may_have_log
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, Entry
 from tasksprint.trees.held_files import HeldFiles
 from tasksprint.trees.scope import BYTECODE, Scope, child_of, is_below, is_below_any, parent_of, parents, way_to
@@ -82,10 +83,12 @@ class Survey:
         self._named_in: dict[str, set[str]] = {}
         for path in {*self._named, *self._aliases} - {"/"}:
             self._named_in.setdefault(parent_of(path), set()).add(path)
+        self.logs: dict[str, str] = {}  # The real path of each database's log that is sent only for its sake.
         self._rules: dict[str, int] = {}  # For each known directory, its rule,
         self._inside: dict[str, set[str]] = {}  # and the known paths in it.
         self._stamps: dict[str, Stamp | Entry | None] = {}  # For each known path, what shows that it has not changed.
         self._full: set[str] = set()  # The directories that have entries beyond the limit.
+        self._replaced_links: set[str] = set()  # The links whose place a file has taken.
         self._staying: dict[str, bool] = {}
         self._found: Found = {}
         self._files = self._bytes = 0
@@ -118,7 +121,7 @@ class Survey:
 
     def _walk_remote(self) -> Found:
         began_s, paths, self._remote = monotonic(), self._remote, set()
-        for folder in {folder for path in paths for folder, _ in way_to(path)}:
+        for folder in {folder for path in paths for folder, _ in way_to(self.logs.get(path, path))}:
             attribute_cache.refresh(folder)
         for path in sorted(paths):
             if above := self._rules.get(parent_of(path), ABOVE if path == "/" else 0):
@@ -197,7 +200,7 @@ class Survey:
     def _look(self, path: str, rule: int, *, is_deep: bool, is_suspect: bool) -> None:
         """Record what is at a path. `is_suspect` says that a file may have changed even if its stamp has not."""
         if path in self._named and (is_deep or path not in self._stamps):
-            self._watcher.add_way(path)
+            self._watcher.add_way(self.logs.get(path, path), name=path)
         entry, about = self._entry(path, rule)
         if entry is None:
             if path in self._named:
@@ -214,7 +217,11 @@ class Survey:
         if is_suspect:
             self._stamps[path] = None
         is_watched = self._watcher.is_exact and not self._is_on_network(path, about)
-        if self._follows and self._stamps.get(path) != stamp_of(about):
+        is_new = self._stamps.get(path) != stamp_of(about)
+        is_single = path in self._named or path in self._replaced_links
+        if is_new and (path + LOG in self.logs or (is_single and may_have_log(path, about))):
+            self._add_log(path + LOG, os.path.realpath(path) + LOG)
+        if is_new and self._follows:
             self._held.follow(path, about.st_ino)
             if about.st_nlink > 1 and is_watched:
                 self._watch(path)
@@ -222,21 +229,27 @@ class Survey:
                 self._watcher.add_spare(path, watcher.ATTRIB)
         return self._record(path, entry, stamp_of(about) if is_watched or is_settled(about) else None)
 
+    def _add_log(self, path: str, real: str) -> None:
+        self.logs[path], self._named[path] = real, SENT
+        self._named_in.setdefault(parent_of(path), set()).add(path)
+        self._look(path, SENT, is_deep=True, is_suspect=False)
+
     def _watch(self, path: str) -> None:
         self._watcher.add(path)
         self._held.watch(path)
 
     def _stat(self, path: str, rule: int, read: Callable[[str], os.stat_result]) -> os.stat_result:
         """Return a path's current attributes, and take note if other machines can change them."""
-        if stat.S_ISLNK((about := read(path)).st_mode) or not self._is_on_network(path, about):
+        real = self.logs.get(path, path)
+        if stat.S_ISLNK((about := read(real)).st_mode) or not self._is_on_network(real, about):
             return about
         self._note_remote(path, rule)
-        attribute_cache.refresh(path)
-        return read(path)
+        attribute_cache.refresh(real)
+        return read(real)
 
     def _await(self, path: str, rule: int) -> None:
         """Take note if another machine can create what a root or a link lacks."""
-        folder = [*way_to(path)][-1][0]
+        folder = [*way_to(self.logs.get(path, path))][-1][0]
         with suppress(OSError):
             if self._is_on_network(folder, os.stat(folder)):
                 self._note_remote(path, rule)
@@ -268,11 +281,14 @@ class Survey:
                 self._watcher.add_way(path)
                 if not os.path.exists(path):
                     self._await(path, rule)
-            if stat.S_ISLNK(about.st_mode) or (path in self._named and os.path.realpath(path) != path):
+            if path in self.logs:
+                self._watcher.add(self.logs[path], name=path)
+            elif stat.S_ISLNK(about.st_mode) or (path in self._named and os.path.realpath(path) != path):
                 if (link := self._link(path, rule)) is not None:
                     return link, None
                 if stat.S_ISREG((about := self._stat(path, rule, os.stat)).st_mode):
                     self._watch(path)
+                    self._replaced_links.add(path)
         except OSError:
             return None, None
         mode = stat.S_IMODE(about.st_mode)
@@ -363,6 +379,10 @@ class Survey:
         if path in self._stamps:
             del self._stamps[path]
             self._held.forget(path)
+            self._replaced_links.discard(path)
+            if (log := path + LOG) in self.logs:
+                self.logs[log] = log
+                self._forget(log)
             self._found[path] = None
             self._inside[parent_of(path)].discard(path)
             self._files -= path not in self._rules

@@ -191,7 +191,8 @@ class Versions:
     def _with_blobs(
         self, path: str, entry: Entry, writer: PackWriter, open_files: OpenFiles, *, is_calls: bool
     ) -> Entry | None:
-        old = self._tree.get(path)
+        assert self._survey is not None
+        old, real = self._tree.get(path), self._survey.logs.get(path, path)
         growth = entry.size - (old.size if old is not None and old.blobs else 0)
         limit = survey.LISTED_BYTES if self._scope.files is not None else survey.DEFAULT_BYTES * len(self._scope.tops)
         if self._bytes + growth > limit and not self._is_single:
@@ -199,7 +200,7 @@ class Versions:
         if is_calls and growth > 0 and self._room and self._arrived_total + growth > min(list(self._room.values())):
             return replace(entry, unsent=entries.NO_ROOM)
         try:
-            with open_files.opened(path, os.stat(path)) as descriptor:
+            with open_files.opened(real, os.stat(real)) as descriptor:
                 kept = _kept_blobs(descriptor, old, entry.size)
                 start = sum(size for _, size in kept)
                 if start < entry.size:

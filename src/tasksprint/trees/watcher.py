@@ -45,20 +45,20 @@ class Watcher:
     def is_exact(self) -> bool:
         return self._descriptor >= 0
 
-    def add(self, path: str, kinds: int = CHANGED) -> None:
-        """Watch a file, or the entries of a directory."""
-        self._name(self._watch(path, kinds), path)
+    def add(self, path: str, kinds: int = CHANGED, *, name: str = "") -> None:
+        """Watch a file, or the entries of a directory. The events have the `name` in place of the path."""
+        self._name(self._watch(path, kinds), name or path)
 
     def add_spare(self, path: str, kinds: int) -> None:
         """Like `add`, unless watches are scarce."""
         if len(self._paths) < _spare_watches():
             self._name(self._watch(path, kinds, is_needed=False), path)
 
-    def add_way(self, path: str) -> None:
+    def add_way(self, path: str, *, name: str = "") -> None:
         """Report a path as REPLACED if it may lead elsewhere, or nowhere. Other watches follow the inode."""
-        for folder, name in way_to(path) if self.is_exact else ():
+        for folder, step in way_to(path) if self.is_exact else ():
             if (watch := self._watch(folder, REPLACED)) >= 0:
-                self._ways.setdefault(watch, {}).setdefault(name, set()).add(path)
+                self._ways.setdefault(watch, {}).setdefault(step, set()).add(name or path)
 
     def _watch(self, path: str, kinds: int, *, is_needed: bool = True) -> int:
         if not self.is_exact:

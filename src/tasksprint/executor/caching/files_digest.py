@@ -52,9 +52,10 @@ class FilesDigest:
 
     def _add(self, found: Found) -> None:
         for path, entry in found.items():
-            if is_below_any(path, self._scope.sent) and (entry is None or entry.kind == FILE):
+            real = self._survey.logs.get(path, "")
+            if (real or is_below_any(path, self._scope.sent)) and (entry is None or entry.kind == FILE):
                 self._others[self._scope.shown(path)] = ""
-                with suppress(OSError), open(path, "rb") as file:
+                with suppress(OSError), open(real or path, "rb") as file:
                     self._others[self._scope.shown(path)] = hashlib.file_digest(file, "sha256").hexdigest()
         others = hashlib.sha256(ascii(sorted(self._others.items())).encode()).hexdigest() if self._others else ""
         self._text = self._of_archive + others
