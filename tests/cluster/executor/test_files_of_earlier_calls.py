@@ -55,6 +55,22 @@ def test_with_one_worker_a_call_sees_the_files_of_those_before_it(cluster):
     assert counts == [sum([*writes, True, True][:number]) for number in range(203)]
 
 
+def write_and_crash():
+    append("log", "last words")
+    os._exit(1)
+
+
+@pytest.mark.slow
+@pytest.mark.warns
+def test_with_one_worker_a_call_sees_the_files_of_one_that_has_crashed(cluster):
+    with Executor(max_workers=1, **cluster.options) as ex:
+        crashed, later = ex.submit(write_and_crash), ex.submit(lines, "log")
+        try:
+            assert (later.result(30), bool(crashed.exception())) == (["last", "words"], True)
+        finally:
+            later.cancel()
+
+
 def add_row(number, runs=None, pause_s=0.0):
     if runs is not None:
         append(runs, ".")

@@ -345,6 +345,8 @@ class CallRunner:
         error = outcomes.failure(call, end.error)
         try:
             await self._passed.wait_for(before)
+            if self._repeated.takes(call, end):
+                return
             if not any(each.files_error for each in before):
                 await crashed_files.recover(self._job, self.files, end, call, error)
             call.has_files = True
@@ -438,7 +440,6 @@ class CallRunner:
             call.arrival = None
             if piece is not None and piece.path is not None:
                 piece.path.unlink(missing_ok=True)
-            self._start_held_back()
 
     def _settle_text(self, call: Call[Any], text: bytes) -> None:
         self._settle(call, Piece(len(text), b"", False, text), None)

@@ -31,7 +31,7 @@ class PassedFiles:
         # The calls of a named Executor must not wait for each other in the script, which may end.
         self._is_named = bool(job.settings.name)
         self.is_serial = job.settings.in_flight_max == 1 and not self._is_named
-        self.on_room: Callable[[], None] = lambda: None  # It is called when `reserved` has fallen after an upload.
+        self.on_room: Callable[[], None] = lambda: None  # It is called when `reserved` has fallen.
         self._waiters: dict[Call[Any], list[Callable[[], None]]] = {}  # What to do when a call ends,
         self._held: dict[Call[Any], list[Callable[[], None]]] = {}  # and when it ends or is sent.
         self._arriving: dict[Call[Any], asyncio.Event] = {}  # The calls whose changes are being fetched.
@@ -131,7 +131,8 @@ class PassedFiles:
             self._depths.pop(call, None)
         if self._directory.copies:
             self._chain_max = CHAIN_MIN if call.arrival else min(self._chain_max + 1, CHAIN_MAX)
-            self._has_arrived |= self.is_serial and (bool(call.arrival) or not call.is_copied)
+            has_crashed = call.end is not None and call.end.state == "failed"  # The files of a range arrive afterwards.
+            self._has_arrived |= self.is_serial and (call in self._arriving or has_crashed or not call.is_copied)
         self._wake(self._waiters, call)
         self._wake(self._held, call)
 
@@ -170,6 +171,7 @@ class PassedFiles:
 
     def end_arrival(self, call: Call[Any]) -> None:
         self._arriving.pop(call).set()
+        self.on_room()
 
     def after_followers(self, call: Call[Any], action: Callable[[], None]) -> None:
         """Run the action once no call needs this call's change as an input any more."""
