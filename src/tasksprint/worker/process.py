@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.basics import refusals
+from tasksprint.observer import muting
 from tasksprint.pickling import blobs, call_inputs, exceptions, notices, shared_memory
 from tasksprint.sdk import inheritance
 from tasksprint.sdk.machine_faults import reason_to_wait
@@ -412,7 +413,7 @@ class Worker:
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
         # A new program would inherit the mounts, and the observer without a way to ask it.
-        if self.recorder is not None or (self.directory is not None and self.directory.is_mounted):
+        if muting.channel is not None or (self.directory is not None and self.directory.is_mounted):
             self._finish()
             self._work.retire()
         environment = _changed(self._base_environment, wanted)
