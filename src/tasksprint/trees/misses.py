@@ -46,6 +46,8 @@ class Misses:
         self._home, self._temporary = os.path.expanduser("~"), {tempfile.gettempdir(), "/tmp", "/var/tmp", RAM_DISK}
         self._traces: dict[str, Trace] = {}
         self._searched: dict[str, bool] = {}  # Whether each program has been found.
+        self._exhausted: set[str] = set()  # Those whose search has reached the end of PATH.
+        self.may_be_searching: Callable[[], object] = bool  # Whether a program that a call has started is running.
         self.adopted: list[Miss] = []  # Those of the call's nested calls and earlier attempts.
         self.lasting: list[Miss] = []  # Those of imports and the initializer, on which all calls may depend.
         self.globals: Sequence[Any] = ()
@@ -57,6 +59,7 @@ class Misses:
 
     def reset(self) -> None:
         self._traces, self._searched, self.adopted, self.arguments, self.result = {}, {}, [], (), None
+        self._exhausted.clear()
 
     # --- Events ---
 
@@ -85,6 +88,8 @@ class Misses:
             self._traces.setdefault(path, Trace(event)).uses |= event.use
         elif is_found or event.use == events.STARTED or (event.is_of_program and _is_on_path(path)):
             self._searched[name] = is_found or self._searched.get(name, False)
+            if not is_found and _is_last_on_path(path):
+                self._exhausted.add(name)
 
     def _may_stay_behind(self, path: str, event: Event) -> bool:
         """Return whether the script may have a path that the copy lacks, other than by having made it later."""
@@ -139,7 +144,8 @@ class Misses:
 
     def programs(self) -> list[str]:
         """Return the programs that the call has tried to start, and that this machine lacks."""
-        return sorted(it for it, found in self._searched.items() if not found and os.fsencode(it) not in events.PROBES)
+        names = {it for it, found in self._searched.items() if not found and os.fsencode(it) not in events.PROBES}
+        return sorted(names & self._exhausted if names and self.may_be_searching() else names)
 
     def found(self) -> list[Miss]:
         programs = [Miss(PROGRAM, os.fsencode(each)) for each in self.programs()]
@@ -228,5 +234,15 @@ def _inodes(paths: Iterable[str]) -> list[int]:
 
 
 def _is_on_path(path: str) -> bool:
+    return os.fsencode(parent_of(path)) in _path_folders()
+
+
+def _is_last_on_path(path: str) -> bool:
+    """The observer does not report the searches in system directories with other names."""
+    reported = [each for each in dict.fromkeys(_path_folders()) if each.endswith(b"bin")]
+    return [os.fsencode(parent_of(path))] == reported[-1:]
+
+
+def _path_folders() -> Iterator[bytes]:
     folders = os.environ._data.get(b"PATH", os.fsencode(os.defpath))  # type: ignore[attr-defined]
-    return os.fsencode(parent_of(path)) in map(os.path.normpath, folders.split(b":"))
+    return map(os.path.normpath, folders.split(b":"))

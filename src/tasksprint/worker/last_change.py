@@ -37,6 +37,7 @@ class LastChange:
         self._handlers: int | None = None  # The number of exit handlers that imports have registered.
         self._forks = left_programs.fork_mark()  # As it was when no program was running.
         self._was_busy = False  # Whether a thread or a program has outlasted a call.
+        copy.guard.misses.may_be_searching = self._programs
 
     def before_call(self) -> None:
         """Prepare for a call or the initializer."""

@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.waiting import wait_until
 
-from tasksprint import CallFailed, CallTimeout, Executor
+from tasksprint import CallFailed, CallTimeout, Executor, Pool
 from tasksprint.worker import current_call
 
 
@@ -143,6 +143,39 @@ def test_the_end_of_a_script_waits_like_shutdown(remote):
 
 
 @pytest.mark.slow
+def test_ctrl_c_ends_the_wait_for_a_thread(remote):
+    Path("main.py").write_text(f"""if True:
+        import os, signal, threading, tasksprint
+        with tasksprint.Executor(**{ {name: str(value) for name, value in remote.items()}!r}) as ex:
+            ex.submit(lambda: threading.Timer(1000, print).start()).result()
+            threading.Timer(1, os.kill, [os.getpid(), signal.SIGINT]).start()
+    """)
+    done = subprocess.run([sys.executable, "main.py"], check=False, timeout=60, capture_output=True)
+    assert done.returncode == -signal.SIGINT
+
+
+@pytest.mark.slow
+def test_a_named_executor_ends_its_workers_but_not_its_actors(remote):
+    with Executor(name="scan", initializer=open_log, **remote) as ex:
+        ex.submit(log, "line")
+        pid = ex.named_actor("solver", Solver).pid().result()
+    assert read("log") == "line\n"
+    with Executor(name="scan", **remote) as ex:
+        assert ex.named_actor("solver", Solver).pid().result() == pid
+        ex.end()
+    assert read("log") == "line\n"
+
+
+@pytest.mark.slow
+def test_a_pool_that_is_joined_waits_for_its_workers(remote):
+    pool = Pool(initializer=open_log, **remote)
+    pool.map(log, "ab")
+    pool.close()
+    pool.join()
+    assert sorted(read("log").split()) == ["a", "b"]
+
+
+@pytest.mark.slow
 def test_a_helper_that_waits_for_the_end_of_the_worker_takes_no_time(remote):
     with Executor(**remote) as ex:
         ex.submit(lambda: resource_tracker.ensure_running()).result()
@@ -198,6 +231,15 @@ def test_a_program_outlives_a_local_executor_unless_that_is_interrupted(is_inter
         with Executor(1) as ex:
             assert ex.submit(is_running, server).result()
         os.kill(server, signal.SIGKILL)
+
+
+@pytest.mark.slow
+def test_a_program_outlives_a_local_worker_that_is_replaced():
+    with Executor(1, max_tasks_per_child=1, resume="../record") as ex:
+        server = ex.submit(start_server).result()
+        assert ex.submit(is_running, server).result()
+    assert is_running(server)
+    os.kill(server, signal.SIGKILL)
 
 
 # --- Calls that crash or time out ---
@@ -273,6 +315,9 @@ def test_a_conflict_is_a_note_on_the_crash(remote):
 
 
 class Solver:
+    def pid(self):
+        return os.getpid()
+
     def solve(self, name, then):
         solve(name, then)
 
