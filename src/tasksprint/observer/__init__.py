@@ -6,7 +6,7 @@ module. seccomp's own notifications would be quicker, but a signal makes the sys
 
 - `attach` starts the observer from the process that is to be observed, and `channel` connects the two.
 - `tracer` is the observer. `system_calls` has the filter, and `places` says which paths are left out.
-- `events` describes what it reports, and `feed` hands that out. `muting` and `machinery` keep uses from it.
+- `events` describes what it reports, and `feed` hands that out. `muting`, `machinery` and `bypass` keep uses from it.
 
 Each path is stamped before the system call runs. The observer lives until the last process that it traces has ended. If
 it dies, the kernel kills them all, because their system calls would otherwise fail, and files would seem to be absent.

@@ -4,7 +4,7 @@ import os
 import stat
 from typing import NamedTuple
 
-from tasksprint.observer.muting import unseen
+from tasksprint.observer.bypass import unseen
 
 # The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
 # followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.

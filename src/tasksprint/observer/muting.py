@@ -1,6 +1,5 @@
 """Lets an observed process keep what it does for its own purposes from the observer. Without one, this does nothing."""
 
-import os
 from _thread import get_native_id
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,14 +10,8 @@ if TYPE_CHECKING:
 
 # The words of the channel that say what is ignored: the system calls of a thread, and for good, each new process.
 MUTED, IGNORES_NEW = 5, 6
-UNSEEN = 0x7A5C_0001  # No descriptor has this number, and the kernel ignores it beside an absolute path.
 channel: Channel | None = None  # It is set once this process is observed.
 _thread, _paused = 0, set[int]()
-
-
-def unseen(path: str | bytes) -> int | None:
-    """Return the `dir_fd` with which a system call does not even stop for the observer. That saves most of its time."""
-    return UNSEEN if channel is not None and os.path.isabs(path) else None
 
 
 def begin(new: Channel) -> None:

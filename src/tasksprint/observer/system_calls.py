@@ -4,6 +4,7 @@ import errno
 import struct
 from typing import NamedTuple
 
+from tasksprint.observer.bypass import UNSEEN
 from tasksprint.observer.events import (
     ALTERED,
     GLANCED,
@@ -16,7 +17,6 @@ from tasksprint.observer.events import (
     STARTED,
     TESTED,
 )
-from tasksprint.observer.muting import UNSEEN
 
 BY_FLAGS, BY_STRUCTURE, BY_LENGTH = -1, -2, -3  # The use follows from the argument after the path.
 NONE = -1

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 
-from tasksprint.observer.muting import unseen
+from tasksprint.observer.bypass import unseen
 from tasksprint.trees.memory_maps import Region, shared_regions
 
 

@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from itertools import takewhile
 
 from tasksprint.limits import MIB
-from tasksprint.observer.muting import unseen
+from tasksprint.observer.bypass import unseen
 from tasksprint.trees import memory_maps, watcher
 from tasksprint.trees.entries import DIRECTORY, FILE, LINK, PLACEHOLDER, Blob, Entry, starts_with
 from tasksprint.trees.open_files import OpenFiles, write_at

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
-from tasksprint.observer.muting import unseen
+from tasksprint.observer.bypass import unseen
 from tasksprint.trees.scope import is_below
 
 

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from tasksprint.observer.muting import unseen
+from tasksprint.observer.bypass import unseen
 
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)  # Linux's `struct flock`.
 _kept: dict[bytes, list[int]] = {}  # By path, the descriptors that could not be closed yet.
