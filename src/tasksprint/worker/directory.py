@@ -79,6 +79,7 @@ class ScriptDirectory:
         self._of_globals: tuple[str, str] | None = None
         self._last_change: LastChange | None = None
         self._is_packed = False  # Whether the running call has returned its change.
+        self._has_ended = False  # Whether a call of a range has ended, so that later changes are not its own.
         self._lingers = False  # Whether the copy still has the change of the last call,
         self._request: Request | None = None  # which has had this version.
         self._last_task = 0  # The latest task that has run the user's code to its end.
@@ -188,6 +189,7 @@ class ScriptDirectory:
     def show(self, request: Request | None) -> bool:
         """Move to the task's version. Return whether files that the process may have loaded were damaged."""
         self._has_path, self._inherited, self._lingers, self._request = False, [], False, request
+        self._has_ended = False
         self.follow_restore()
         if request is None or "layers" not in request or (self.is_in_place and not request.get("is_view")):
             return False
@@ -264,6 +266,7 @@ class ScriptDirectory:
         """Start a call."""
         if (copy := self.copy) is None:
             return
+        self._has_ended = False
         if self.is_in_place:
             os.chdir(copy.local(self.scope.here))
         if self._lingers:  # This is a further call of the same task.
@@ -299,6 +302,8 @@ class ScriptDirectory:
 
     def packed(self, memory_bytes: int, *, has_times: bool = True) -> bytes | File:
         """Return the pack of the running call's change. It is the task's file FILES if it exceeds `memory_bytes`."""
+        if self._last_change is not None and self.copy is not None and self.copy.is_touched():
+            self._last_change.before_packing()
         self._change, self._is_packed = self._pack(FILES, memory_bytes, has_times=has_times), True
         return self._change
 
@@ -361,7 +366,8 @@ class ScriptDirectory:
         if not has_more:
             copy.guard.pause()
         is_packed, self._is_packed, self._last_task = self._is_packed, False, self._work.task
-        if copy.is_touched():
+        has_ended, self._has_ended = self._has_ended and not is_packed, has_more
+        if not has_ended and copy.is_touched():
             with self._work.using_disk("restore the copy of the script's directory"):
                 is_needed = self._last_change is not None and self._last_change.after_call(has_more=has_more)
                 self._lingers = is_packed and is_needed and copy.linger()

@@ -36,7 +36,7 @@ class LastChange:
         self._own_pipes = left_programs.pipes_of([os.getpid()])
         self._handlers: int | None = None  # The number of exit handlers that imports have registered.
         self._forks = left_programs.fork_mark()  # As it was when no program was running.
-        self._was_busy = False  # Whether a thread or a program has outlasted a call.
+        self._is_busy = self._was_busy = False  # Whether a thread or a program has outlasted this call, and any.
         copy.guard.misses.may_be_searching = self._programs
 
     def before_call(self) -> None:
@@ -44,11 +44,15 @@ class LastChange:
         if self._handlers is None:
             self._handlers = atexit._ncallbacks()
 
+    def before_packing(self) -> None:
+        """What is running now may write after the call's change has been found, and end before `after_call`."""
+        self._is_busy = _has_threads() or bool(self._programs())
+
     def after_call(self, *, has_more: bool) -> bool:
         """Return whether a thread, a program or an exit handler may still need the files that a call has written."""
         programs = self._programs()
         self._copy.pin(path for pid in programs for path in left_programs.used_by(pid))
-        is_busy = bool(programs) or _has_threads()
+        is_busy, self._is_busy = self._is_busy or bool(programs) or _has_threads(), False
         self._was_busy |= is_busy
         return is_busy or (not has_more and atexit._ncallbacks() != self._handlers)
 
