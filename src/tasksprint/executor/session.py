@@ -256,7 +256,10 @@ class Session:
             self.thread.resume()
             await _first_of(tasks)
             if self._waits_for_workers():
-                tasks += map(asyncio.create_task, (self._end_workers(), self._hurried.wait()))
+                ends = WorkerEnds(job, self.files)
+                tasks += map(
+                    asyncio.create_task, (self._end_workers(ends), ends.until_unreachable(), self._hurried.wait())
+                )
                 await _first_of([each for each in tasks if not each.done()])
         finally:
             for task in tasks:
@@ -286,10 +289,10 @@ class Session:
         leaves_calls = self._handover.applies and not self.job.is_local and bool(self.open_calls.calls)
         return not (self._hurried.is_set() or self.open_calls.broken or leaves_calls)
 
-    async def _end_workers(self) -> None:
+    async def _end_workers(self, ends: WorkerEnds) -> None:
         self.runner.leases.end()
         await self.named.changes.wait()
-        await WorkerEnds(self.job, self.files).end_all()
+        await ends.end_all()
 
     def _begin_shutdown(self, at_once: bool, waits_for_threads: bool) -> None:
         if not waits_for_threads:

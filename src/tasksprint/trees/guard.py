@@ -206,8 +206,9 @@ class Guard:
         """Return a path among some objects that the call could not use, with the reason."""
         if may_be_absolute and self.unreadable:
             for path in absolute_paths_in(values, self.unreadable):
-                if self._is_blocked(path, self.unreadable, is_new=not os.path.lexists(path)):
-                    return path, self.why_unreachable(path)
+                with muting.unobserved():
+                    if self._is_blocked(path, self.unreadable, is_new=not os.path.lexists(path)):
+                        return path, self.why_unreachable(path)
         if may_be_relative and self._copy.unsent and any(map(self._is_withheld, self._scope.tops)):
             for text, is_path in texts_in(values, SHALLOW_MAX):
                 path = self._inside(_absolute(text)) if is_path or "/" in text or "." in text[1:] else ""

@@ -15,6 +15,7 @@ from tests.cluster.isolated import isolated_cluster
 from tests.waiting import wait_until
 
 from tasksprint import CallFailed, CallTimeout, Executor, Pool
+from tasksprint.executor.executor import submission_of
 from tasksprint.worker import current_call
 
 
@@ -152,6 +153,18 @@ def test_ctrl_c_ends_the_wait_for_a_thread(remote):
     """)
     done = subprocess.run([sys.executable, "main.py"], check=False, timeout=60, capture_output=True)
     assert done.returncode == -signal.SIGINT
+
+
+@pytest.mark.slow
+def test_shutdown_does_not_wait_for_a_cluster_that_has_stopped(tmp_path):
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        if not cluster.isolation.hides_files:
+            pytest.skip("this machine allows no mount namespaces, so the clients share the test's files")
+        ex = Executor(**cluster.options)
+        ex.submit(open_log).result()
+    submission_of(ex).session.job.cluster.result().connection.patience_ms = 500
+    with pytest.raises(RuntimeError, match="what the workers have written since their last calls is lost"):
+        ex.shutdown()
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """Ends the workers at shutdown, and applies what they have changed since their last calls (see `wire.worker_ends`)."""
 
+import asyncio
 import json
 from contextlib import suppress
 from functools import partial
@@ -8,7 +9,7 @@ from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.task_builder import labels_for
 from tasksprint.submitter.caller_job import End
-from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.view.operations import StartTask
 from tasksprint.wire import queries
 from tasksprint.wire.worker_ends import CHANGES, CHANGES_MAX, ERRORS, NAME, OF_ALL, OF_CALLS
@@ -16,6 +17,8 @@ from tasksprint.wire.worker_ends import CHANGES, CHANGES_MAX, ERRORS, NAME, OF_A
 END = "the end of a worker"
 NOTE = "%s counts as its last call"
 LOST = "what the workers of client {} have written since their last calls is lost: {}"
+ALL_LOST = "what the workers have written since their last calls is lost: {}"
+PROBE_S = 1.0
 
 
 class WorkerEnds:
@@ -32,6 +35,17 @@ class WorkerEnds:
                 labels = await job.calls.query(queries.JobClients(job.calls.job_id))
                 end_on = partial(self._end_on, labels)
                 await job.clients.ask_each(labels, end_on, is_able=lambda row: not row["draining"])
+
+    async def until_unreachable(self) -> None:
+        """Return when no coordinator answers any more. Unlike a call, a worker's end does not wait for a restart."""
+        job = self._job
+        try:
+            while True:
+                await asyncio.sleep(PROBE_S)
+                await job.cluster.result().connection.query(queries.JobClients(job.calls.job_id))
+        except ClusterError as error:
+            if isinstance(error, ClusterUnavailable) and self._files.directory.copies:
+                self._fail(ALL_LOST.format(error))
 
     async def _end_on(self, labels: dict[str, list[str]], client: str) -> None:
         job, count = self._job, CHANGES_MAX

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tasksprint.observer.muting import unobserved
 from tasksprint.worker import running
 from tasksprint.worker.integrations.task_seeds import reseed
 
@@ -64,6 +65,7 @@ def check_directories(directories: Mapping[str, int]) -> None:
             raise NotShared(path)
 
 
+@unobserved()
 def inode_of(path: str) -> int | None:
     """Return the inode number of `path`, or None on error. The number is the same on all machines that mount the file
     system.
