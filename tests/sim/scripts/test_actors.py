@@ -67,6 +67,10 @@ def test_a_seed_counts_although_the_script_holds_the_function_that_sets_it(simul
 @pytest.mark.slow
 def test_an_awaited_call_takes_one_task_if_it_and_the_state_are_small(simulate):
     def script(ex):
+        from tasksprint.executor.caller_code import context
+
+        context.LOGGED_BYTES = 0  # The package of these tests would take more inputs than a saving step may have.
+
         def count_tasks(method, *arguments):
             calls = ex._actors._residents.job.calls
             method(*arguments).result()  # This one shows what the method costs.
