@@ -58,9 +58,30 @@ def test_a_listing_outside_the_copy_is_compared(script):
 
 
 @in_child
-def test_a_file_that_cannot_be_created_names_outputs(script):
+def test_one_of_many_inputs_names_their_directory(script):
+    write(script.here, {"../data/b.csv": "2"})
+    with pytest.raises(Refused, match=r"does not have '.*data/a\.csv'.*files=\['\.', '[^']*/data'\]"):
+        Worker(script).call(MISSES["data/a.csv"])
+
+
+def create_for_reading_too():
+    with suppress(OSError), open("../data/new", "w+b"):
+        pass
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        partial(shell, "echo > ../data/new"),
+        partial(shell, "test -e ../data/new || echo > ../data/new"),
+        partial(shell, "cat ../data/new; echo >> ../data/new"),
+        create_for_reading_too,
+    ],
+)
+@in_child
+def test_a_file_that_cannot_be_created_names_outputs(script, call):
     with pytest.raises(Refused, match=r"does not have the directory '.*data': name it in outputs="):
-        Worker(script).call(lambda: shell("echo > ../data/new"))
+        Worker(script).call(call)
 
 
 @in_child

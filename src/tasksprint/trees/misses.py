@@ -23,6 +23,7 @@ NAMES_MAX = 200  # Of a longer listing, only the number of names is reported.
 LEFT_MAX = 20
 OBJECTS_MAX = 100_000  # So many objects of a call's arguments, globals and result are searched for a path.
 CHECKSUM_BYTES = 4
+_CREATING = events.APPENDED | events.REPLACED | events.MOVED
 # Outside the script's directory, these are the caches of libraries, and the shared libraries that a loader seeks.
 _UNWANTED = re.compile(r"cache|/torchinductor_|\.so(?:\.[\d.]+)?$", re.IGNORECASE).search
 
@@ -162,11 +163,11 @@ class Misses:
                 trace.uses & ~first.use & events.REMOVED or os.path.lexists(first.path)
             ):
                 is_new = first.use & events.WRITING and not first.use & (events.READ | events.REMOVED)
+                if (is_new or trace.uses & _CREATING) and not os.path.isdir(os.path.dirname(first.path)):
+                    yield Miss(FOLDER_ABSENT, self._name(parent_of(path)))
                 if not is_new:
                     kind = FILE_ABSENT if trace.uses == events.GLANCED else ABSENT
                     yield from self._under_both_homes(path, Miss(kind, b"", self._why_unsent(path)))
-                elif not os.path.isdir(os.path.dirname(first.path)):
-                    yield Miss(FOLDER_ABSENT, self._name(parent_of(path)))
 
     def _under_both_homes(self, path: str, miss: Miss) -> Iterator[Miss]:
         """In the script, `~` may have stood for another directory."""

@@ -5,11 +5,12 @@ import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cached_property
+from tempfile import gettempdir
 
 from tasksprint.observer.places import COUNTED, Places
 from tasksprint.trees import entries
 from tasksprint.trees.entries import ABSENT, FILE_ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, Miss
-from tasksprint.trees.scope import BYTECODE, Scope, is_below_any, parents
+from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parent_of, parents
 
 FILES_ADVICE = "name what the calls read in files=[...]"
 REASONS = {  # Each may have a gap for the advice.
@@ -91,8 +92,17 @@ class StaysBehind:
         scope = self._scope
         name, listed = scope.shown(path), [scope.shown(each) for each in scope.sent]
         what = f"all entries of {name!r}, such as {entry!r}" if entry else repr(name)
-        advice = self._advice or f"if calls read it, pass files={[*listed, name]}"
+        advice = self._advice or f"if calls read it, pass files={[*listed, scope.shown(self._to_list(path))]}"
         return f"{machine} does not have {what}, which the call has looked for and the script's machine has: {advice}"
+
+    def _to_list(self, path: str) -> str:
+        """Return a file's directory if that has more files of its type, which the next calls are likely to read."""
+        folder, suffix = parent_of(path), os.path.splitext(path)[1]
+        is_general = any(is_below(each, folder) for each in (*self._scope.roots, os.path.expanduser("~"), gettempdir()))
+        with suppress(OSError):
+            if suffix and not is_general and sum(each.endswith(suffix) for each in os.listdir(folder)) > 1:
+                return folder
+        return path
 
 
 def lacks_program(machine: str, name: str) -> str:
