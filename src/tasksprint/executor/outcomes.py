@@ -3,11 +3,13 @@
 import errno
 import linecache
 import re
+from collections.abc import Sequence
 from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool, _RemoteTraceback
+from contextlib import suppress
 from typing import Any
 
-from tasksprint.pickling import unpickling
+from tasksprint.pickling import blobs, unpickling
 from tasksprint.pickling.exceptions import FAILS_ONE_CALL, set_cause
 from tasksprint.submitter.input_failures import cause_in
 from tasksprint.view.vocabulary import split_failure
@@ -66,6 +68,13 @@ def exception(raised: tuple[bytes, str, str]) -> BaseException:
         chain.append(cause)
     set_cause(chain[-1], RemoteTraceback(f'\n"""\n{with_sources(trace) or what}"""'))
     return error
+
+
+def add_cause(error: Exception, kind: str, pickled: bytes | memoryview, buffers: Sequence[Any]) -> None:
+    """Keep the traceback of a call that has raised, and that gets `error` instead because of its files."""
+    if kind == blobs.ERROR:
+        with suppress(Exception):
+            error.__cause__ = exception(unpickling.loads(pickled, buffers))
 
 
 def unloadable(call: Any, fault: BaseException) -> CallFailed:

@@ -318,7 +318,11 @@ def test_the_lists_may_name_paths_anywhere(cluster, remote):
     write("..", {"inputs/a": "1", "project/.env": "2", "project/other": "3"})
     with Executor(files=["../inputs", ".env"], outputs=["../results"], **remote) as ex:
         assert list(ex.map(read, ["../inputs/a", "inputs/a", ".env"])) == ["1", "1", "2"]
-        assert not ex.submit(os.path.exists, "other").result()
+        with pytest.raises(RuntimeError, match="does not have 'other'"):
+            ex.submit(os.path.exists, "other").result()
+        with pytest.raises(RuntimeError, match="does not have 'other'") as raised:
+            list(ex.map(read, [".env"] * 50 + ["other"]))
+        assert isinstance(raised.value.__cause__, FileNotFoundError)
         ex.submit(write, "../results", {"b": "4"}).result()
         with pytest.raises(RuntimeError, match=r"'\.env' has been changed during the call, but is not in outputs="):
             ex.submit(fill, ".env").result()

@@ -118,7 +118,7 @@ def test_a_constant_that_many_tasks_use_is_sent_once():
         dask.compute(*(dask.delayed(lambda model, n: model.table[n % 3])(model, n) for n in range(30)))
         == (5, 6, 7) * 10
     )
-    assert Counted.pickled <= 2  # One of the two is the search for locks in the graph.
+    assert Counted.pickled <= 3  # The others are the search for locks, and the digest of data with a local class.
 
 
 @pytest.mark.slow

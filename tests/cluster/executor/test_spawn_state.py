@@ -157,7 +157,7 @@ def test_errors_say_what_a_worker_lacks(tmp_path, cluster):
     late, guarded, file, _ = script(tmp_path, text, cluster.address, **cluster.variables).stdout.split("\0")
     assert late.startswith("NameError") and "calls see only what an import of the script defines" in late
     assert guarded.startswith("CallFailed") and "calls see only what an import of the script defines" in guarded
-    assert file.startswith("CallFailed the import of the script has failed") and "files=['data.txt']" in file
+    assert file.startswith("RuntimeError call 1 (late) failed") and "files=['data.txt']" in file
     assert 'script.py", line 3' in file
 
 

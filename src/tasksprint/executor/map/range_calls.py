@@ -106,6 +106,7 @@ def apply_outcome(
         except MustRepeat:
             return False
         if undelivered is not None:
+            outcomes.add_cause(undelivered, kind, pickled, buffers)
             item.end(None, undelivered, call.task)
             return True
     try:

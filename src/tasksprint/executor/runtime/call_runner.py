@@ -422,6 +422,8 @@ class CallRunner:
                     call.arrival, call, result, may_be_passed=not _is_item(request), may_repeat=may_repeat
                 )
                 is_recorded = result is not None
+                if call.files_error is not None and piece is not None:
+                    outcomes.add_cause(call.files_error, *_parts(piece, data))
             if call.has_files:
                 self._passed.after_followers(call, partial(self.files.drop, end))
             if call.files_error is not None:
