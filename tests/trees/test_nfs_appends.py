@@ -24,6 +24,7 @@ def mounted(kind):
         def run(**named):
             os.chdir(named["tmp_path"])
             sharing.mounts = lambda: {"/": ("ext4", []), os.getcwd(): (kind, [])}
+            nfs_appends.lock_appends.cache_clear()  # An Executor of an earlier test may have called it.
             test(**named)
 
         return in_child(run)
