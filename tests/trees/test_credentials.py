@@ -39,6 +39,19 @@ def test_an_import_does_without_the_file_if_its_values_come_from_the_script(impo
 
 
 @in_child
+def test_with_the_mirror_that_holds_for_any_file(imported):
+    write(".", {"../rate": "2"})
+    assert imported("HAS_RATE = os.path.exists('../rate')", is_mirrored=True)[0].call(int) == 0
+
+
+@in_child
+def test_an_import_that_raises_for_lack_of_a_file_names_it(imported):
+    write(".", {"../rate": "2"})
+    with pytest.raises(RuntimeError, match=r"does not have '.*rate'"):
+        imported("open('../rate')", is_mirrored=True)
+
+
+@in_child
 def test_any_other_import_fails(imported):
     with pytest.raises(RuntimeError, match=r"backend/\.env"):
         imported("LIMIT = limit()", is_mirrored=False)

@@ -156,9 +156,10 @@ class CallDirectory:
             return
         with unobserved():
             before, notes = self._compare().found if self.is_touched() else {}, self.guard.notes()
-        self.is_importing = True
+        self.is_importing, guard, repeated = True, self.guard, RepeatedImport()
+        excusing = guard.corrected(repeated.clear_caches) if is_mirrored else guard.forgiving(repeated.sets_variables)
         try:
-            with self.guard.setting_up(), self.guard.forgiving(RepeatedImport(is_mirrored=is_mirrored).does_without):
+            with guard.setting_up(), excusing:
                 yield
         finally:
             self.is_importing = False

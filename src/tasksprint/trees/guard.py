@@ -175,6 +175,27 @@ class Guard:
                 else:
                     self._needed |= hidden
 
+    @contextmanager
+    def corrected(self, on_missed: Callable[[], object]) -> Iterator[None]:
+        """Forget what the block has looked for, because its values will be the script's.
+
+        If it raises, any path but a hidden one may be the cause, and stays. A refusal names its own cause.
+        """
+        self.follow()
+        misses = self.misses
+        earlier, programs, among = misses.paths(), misses.programs(), misses.sought_among
+        try:
+            yield
+        except BaseException as error:
+            among = among if refusals.MARK in vars(error) else misses.hidden_among
+            raise
+        finally:
+            self.follow()
+            sought, lacked = among(misses.paths() - earlier), set(misses.programs()).difference(programs)
+            if sought or lacked:
+                misses.forget(sought, lacked)
+                on_missed()
+
     def reset(self) -> None:
         self._uses, self._violation, self._has_written = {}, "", False
         self.misses.reset()

@@ -130,9 +130,15 @@ class Misses:
         lacked = (it for it, each in traces if each.first.stamp is None and not each.uses & events.WRITING)
         return {it for it in lacked if "/." in it[len(os.path.commonpath([it, self._scope.here]).rstrip("/")) :]}
 
-    def forget(self, paths: Iterable[str]) -> None:
+    def sought_among(self, paths: Iterable[str]) -> set[str]:
+        """Return those to which nothing was written."""
+        return {each for each in paths if not self._traces[each].uses & (_CREATING | events.UPDATED)}
+
+    def forget(self, paths: Iterable[str], programs: Iterable[str] = ()) -> None:
         for each in paths:
             del self._traces[each]
+        for each in programs:
+            del self._searched[each]
 
     def keep(self, paths: Iterable[str]) -> None:
         """Let these count for all later calls, except for probes such as that for `matplotlibrc`."""

@@ -1,4 +1,4 @@
-"""Decides whether an import that the script has made already may do without a hidden file that stays behind.
+"""Decides whether an import that the script has made already may do without a file that stays behind.
 
 Missing such a file is an error, because the reader would otherwise take its defaults. But a worker gets the variables
 that the script has set, and with the mirror also the values in its modules.
@@ -15,23 +15,21 @@ SETTING_VARIABLES = frozenset({"load_dotenv", "dotenv", "environ"})
 
 
 class RepeatedImport:
-    def __init__(self, *, is_mirrored: bool) -> None:
-        self._is_mirrored, self._before = is_mirrored, set(sys.modules)
+    def __init__(self) -> None:
+        self._before = set(sys.modules)
 
-    def does_without(self) -> bool:
-        """Return whether the import was right although it has missed a hidden file.
+    def sets_variables(self) -> bool:
+        """Return whether the import reads hidden files to set variables, and so is right without the mirror too."""
+        return any(not SETTING_VARIABLES.isdisjoint(_not_of_os(each)) for _, each in self._namespaces())
 
-        If so, drop the cached results that may lack the file, except those that the mirror corrects as globals.
-        """
+    def clear_caches(self) -> None:
+        """Drop the cached results that may lack a file, except those that the mirror corrects as globals."""
         namespaces = dict(self._namespaces())
-        if not self._is_mirrored:
-            return any(not SETTING_VARIABLES.isdisjoint(_not_of_os(each)) for each in namespaces.values())
         modules = (each for name, each in namespaces.items() if not name.endswith("_main__"))
         held = {id(value) for each in modules for value in each.values() if _has_fields(value)}
         for cached in (it for each in namespaces.values() for it in _caches_in(each)):
             if not all(id(result) in held for _, result in entries(cached)):
                 cached.cache_clear()
-        return True
 
     def _namespaces(self) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the globals of the user's modules that the import may have run, or is still running."""
