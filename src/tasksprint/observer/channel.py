@@ -40,11 +40,16 @@ class Channel:
         with self._fence:
             words[WRITTEN] = written + end - start
 
+    def has_events(self) -> bool:
+        words = self.words
+        return words[WRITTEN] != words[TAKEN] or words[LOST] != self._lost
+
     def take(self) -> list[Event]:
         """In the observed process, return the events since the last call. Each use of a path is among them once."""
         words, found = self.words, list[Event]()
-        if (written := words[WRITTEN]) == (taken := words[TAKEN]) and words[LOST] == self._lost:
+        if not self.has_events():
             return found
+        taken = words[TAKEN]
         words[ROUND] += 1
         with self._fence:
             written = words[WRITTEN]  # This includes whatever the observer has reported in the round that has ended.

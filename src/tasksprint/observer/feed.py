@@ -11,6 +11,9 @@ class Feed:
         self._waiting: list[Event] = []
         _feeds.append(self)
 
+    def has_events(self) -> bool:
+        return bool(self._waiting) or (muting.channel is not None and muting.channel.has_events())
+
     def take(self) -> list[Event]:
         """Return the events since the last call. This costs no system call."""
         if muting.channel is not None and (new := muting.channel.take()):

@@ -120,7 +120,9 @@ class Guard:
     @property
     def has_notes(self) -> bool:
         """Whether a rule was broken, or a path may have been written or missed."""
-        return bool(self.violation or self._has_written or self.misses)
+        if self._feed is not None and self._feed.has_events():
+            self.follow()
+        return bool(self._lasting_violation or self._violation or self._has_written or self.misses.may_have_any())
 
     def notes(self) -> dict[str, int]:
         """Return what the call is known to have done to the paths of the tree that it has written."""

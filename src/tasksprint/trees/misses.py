@@ -55,8 +55,10 @@ class Misses:
         self.arguments: Sequence[Any] = ()  # With the function first.
         self.result: Any = None
 
-    def __bool__(self) -> bool:
-        return bool(self._traces or self.adopted or self.lasting or not all(self._searched.values()))
+    def may_have_any(self) -> bool:
+        return bool(
+            self._traces or self.adopted or self.lasting or (self._searched and not all(self._searched.values()))
+        )
 
     def reset(self) -> None:
         self._traces, self._searched, self.adopted, self.arguments, self.result = {}, {}, [], (), None

@@ -80,6 +80,7 @@ class ScriptDirectory:
         self._last_change: LastChange | None = None
         self._is_packed = False  # Whether the running call has returned its change.
         self._has_ended = False  # Whether a call of a range has ended, so that later changes are not its own.
+        self._is_ready = False  # Whether that call has changed nothing, so that the next needs no preparation.
         self._lingers = False  # Whether the copy still has the change of the last call,
         self._request: Request | None = None  # which has had this version.
         self._last_task = 0  # The latest task that has run the user's code to its end.
@@ -189,7 +190,7 @@ class ScriptDirectory:
     def show(self, request: Request | None) -> bool:
         """Move to the task's version. Return whether files that the process may have loaded were damaged."""
         self._has_path, self._inherited, self._lingers, self._request = False, [], False, request
-        self._has_ended = False
+        self._has_ended = self._is_ready = False
         self.follow_restore()
         if request is None or "layers" not in request or (self.is_in_place and not request.get("is_view")):
             return False
@@ -266,7 +267,9 @@ class ScriptDirectory:
         """Start a call."""
         if (copy := self.copy) is None:
             return
-        self._has_ended = False
+        is_ready, self._has_ended, self._is_ready = self._is_ready, False, False
+        if is_ready and not copy.is_touched():
+            return
         if self.is_in_place:
             os.chdir(copy.local(self.scope.here))
         if self._lingers:  # This is a further call of the same task.
@@ -289,6 +292,7 @@ class ScriptDirectory:
 
     def end_trail(self) -> None:
         """End a task. If it has outlasted its time limit, its client discards the result, but not the change."""
+        self._is_ready = False
         if self.copy is not None:
             change, self._change = self._change, b""
             if change and self._work.is_cancelled():
@@ -367,7 +371,9 @@ class ScriptDirectory:
             copy.guard.pause()
         is_packed, self._is_packed, self._last_task = self._is_packed, False, self._work.task
         has_ended, self._has_ended = self._has_ended and not is_packed, has_more
-        if not has_ended and copy.is_touched():
+        is_touched = not has_ended and copy.is_touched()
+        self._is_ready = has_more and not (is_touched or has_ended or self._lingers or self.is_in_place)
+        if is_touched:
             with self._work.using_disk("restore the copy of the script's directory"):
                 is_needed = self._last_change is not None and self._last_change.after_call(has_more=has_more)
                 self._lingers = is_packed and is_needed and copy.linger()
