@@ -136,8 +136,10 @@ def test_a_killed_or_cancelled_call_has_no_effect(ex, journal, gate):
 @pytest.mark.warns
 def test_a_call_that_keeps_killing_its_process_has_no_effect(ex, journal, retries, runs):
     counter = ex.options(retries=retries).actor(Counter, journal=journal)
-    raised, crashed, last = counter.add_and_raise(1), counter.add_and_crash(10), counter.add(100)
-    assert type(crashed.exception()) is CallFailed and type(raised.exception()) is KeyError
+    # A call that crashes before the files of an earlier one have arrived is sent once more.
+    assert type(counter.add_and_raise(1).exception()) is KeyError
+    crashed, last = counter.add_and_crash(10), counter.add(100)
+    assert type(crashed.exception()) is CallFailed
     assert (last.result(), notes(journal).count("10")) == (101, runs)
 
 

@@ -65,7 +65,7 @@ import os, pathlib, sys
 
 def look(marker):
     pathlib.Path.home().joinpath(marker).touch()
-    return pathlib.Path.home().joinpath("note").exists(), "dummy-password" in str(os.environ)
+    return pathlib.Path.home().joinpath(".note").exists(), "dummy-password" in str(os.environ)
 """
 CALLS = f"""{LOOK}
 def work(marker):
@@ -93,7 +93,7 @@ class Looking(tasksprint.Scheduler):
 def test_a_guests_programs_work_without_the_home_and_the_passwords_of_the_daemons(tmp_path):
     for name in ("account", "temporary", "project"):
         (tmp_path / name).mkdir()
-    (tmp_path / "account" / "note").touch()
+    (tmp_path / "account" / ".note").touch()
     (project := tmp_path / "project").joinpath("input").write_text("b a b ")
     (project / "scheduler.py").write_text(SCHEDULER)
     publish(tmp_path / "wheels", "named", "1")
@@ -133,7 +133,7 @@ def work(folder):
 if __name__ == "__main__":
     with tasksprint.Executor("login") as ex, tempfile.TemporaryDirectory() as folder:
         print(ex.submit(os.path.expandvars, "/scratch/$USER/out").result())
-        print("name that directory in outputs=" in str(ex.submit(work, folder).exception()))
+        print(f"name {folder!r} in outputs=" in str(ex.submit(work, folder).exception()))
     with tempfile.TemporaryDirectory() as folder, tasksprint.Executor("login", outputs=[folder]) as ex:
         print(ex.submit(work, folder).result(), os.listdir(folder))
 """
