@@ -37,7 +37,7 @@ tasksprint submit mapreduce --mapper 'tr " " "\n"' --reducer 'uniq -c' in/a.txt 
 tasksprint submit mapreduce nan.py in/a.txt --parts 1 --output-format jsonl --output nan
 
 ## tabs and line breaks in text
-tasksprint submit mapreduce tabs.py in/a.txt --parts 1 --output tabs
+tasksprint submit mapreduce tabs.py in/a.txt --parts 1 --output tabs || echo $?
 
 ## bytes in CSV
 tasksprint submit mapreduce bytes.py in/a.txt --parts 1 --output-format csv --no-output-header --output bytes
