@@ -2,7 +2,9 @@
 
 import importlib
 import os
+import subprocess
 import sys
+from contextlib import suppress
 
 import pytest
 from tests.trees.two_sides import Worker, in_child, write
@@ -49,6 +51,18 @@ def test_an_import_that_raises_for_lack_of_a_file_names_it(imported):
     write(".", {"../rate": "2"})
     with pytest.raises(RuntimeError, match=r"does not have '.*rate'"):
         imported("open('../rate')", is_mirrored=True)
+
+
+@in_child
+def test_so_does_one_that_raises_for_lack_of_a_program(new_script):
+    worker = Worker(new_script())
+
+    def call():
+        with suppress(FileNotFoundError), worker.copy.sparing(is_mirrored=True):
+            subprocess.run(["absent-program"], check=False)
+        return worker.copy.guard.misses.programs()
+
+    assert worker.call(call) == ["absent-program"]
 
 
 @in_child

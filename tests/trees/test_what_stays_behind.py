@@ -64,6 +64,13 @@ def test_one_of_many_inputs_names_their_directory(script):
         Worker(script).call(MISSES["data/a.csv"])
 
 
+@in_child
+def test_a_hidden_file_is_named_itself_because_its_directory_would_not_send_it(script):
+    write(script.here, {"backend/.env.local": "1", "backend/.env.test.local": "2"})
+    with pytest.raises(Refused, match=r"files=\['\.', 'backend/\.env\.local'\]"):
+        Worker(script).call(partial(os.path.isfile, "backend/.env.local"))
+
+
 def create_for_reading_too():
     with suppress(OSError), open("../data/new", "w+b"):
         pass

@@ -181,19 +181,21 @@ class Guard:
     def corrected(self, on_missed: Callable[[], object]) -> Iterator[None]:
         """Forget what the block has looked for, because its values will be the script's.
 
-        If it raises, any path but a hidden one may be the cause, and stays. A refusal names its own cause.
+        If it raises, a missing program or visible path may be the cause, and is kept. A refusal names its own cause.
         """
         self.follow()
         misses = self.misses
-        earlier, programs, among = misses.paths(), misses.programs(), misses.sought_among
+        earlier, programs, has_failed = misses.paths(), misses.programs(), False
         try:
             yield
         except BaseException as error:
-            among = among if refusals.MARK in vars(error) else misses.hidden_among
+            has_failed = refusals.MARK not in vars(error)
             raise
         finally:
             self.follow()
-            sought, lacked = among(misses.paths() - earlier), set(misses.programs()).difference(programs)
+            new = misses.paths() - earlier
+            sought = misses.hidden_among(new) if has_failed else misses.sought_among(new)
+            lacked = [] if has_failed else [each for each in misses.programs() if each not in programs]
             if sought or lacked:
                 misses.forget(sought, lacked)
                 on_missed()

@@ -10,7 +10,7 @@ from tempfile import gettempdir
 from tasksprint.observer.places import COUNTED, Places
 from tasksprint.trees import entries
 from tasksprint.trees.entries import ABSENT, FILE_ABSENT, FILE_LEFT, FOLDER_ABSENT, NAMES, PROGRAM, Miss
-from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parent_of, parents
+from tasksprint.trees.scope import BYTECODE, Scope, is_below, is_below_any, parents
 
 FILES_ADVICE = "name what the calls read in files=[...]"
 REASONS = {  # Each may have a gap for the advice.
@@ -96,8 +96,9 @@ class StaysBehind:
         return f"{machine} does not have {what}, which the call has looked for and the script's machine has: {advice}"
 
     def _to_list(self, path: str) -> str:
-        """Return a file's directory if that has more files of its type, which the next calls are likely to read."""
-        folder, suffix = parent_of(path), os.path.splitext(path)[1]
+        """Return a visible file's directory if that has more of its type, which the next calls are likely to read."""
+        folder, name = os.path.split(path)
+        suffix = "" if name.startswith(".") else os.path.splitext(name)[1]
         is_general = any(is_below(each, folder) for each in (*self._scope.roots, os.path.expanduser("~"), gettempdir()))
         with suppress(OSError):
             if suffix and not is_general and sum(each.endswith(suffix) for each in os.listdir(folder)) > 1:
