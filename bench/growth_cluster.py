@@ -15,7 +15,7 @@ import psutil
 from tasksprint.limits import KIB, MIB
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import follow
+from tasksprint.submitter.job_watch import follow
 from tasksprint.submitter.new_jobs import new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.view.operations import JobSpec

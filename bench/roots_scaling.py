@@ -40,7 +40,7 @@ from tasksprint.local.cluster import LocalCluster
 from tasksprint.selftest.scenarios.user_job import Job, Shape, undisturbed_run
 from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import follow
+from tasksprint.submitter.job_watch import follow
 from tasksprint.submitter.new_jobs import new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.view.client_changes import Assign

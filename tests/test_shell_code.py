@@ -52,14 +52,14 @@ NOT_CHECKED = {
     "dashboard/report.py": r"^<!doctype html>",
     "deploy/slurm/shell_lines.py": r"^\\\$",  # A regular expression.
     "deploy/ssh_install.py": r"^sh -c $",  # A text of `installation` follows.
-    "mirror/imports/guarded_files.py": r"^SELECT ",
+    "mirror/imports/protected_files.py": r"^SELECT ",
     "storage/errors.py": r"; then restore ",
 }
 # The modules that name a shell, but only pass it the user's commands or the texts of another module.
 WITHOUT_OWN_CODE = {
     "apps/commands/node.py", "apps/commands/quoting.py", "apps/commands/spawn.py", "apps/mapreduce/programs.py",
     "bench/miner.py", "cli/debug/simulate_script.py", "cli/setup/completion.py", "deploy/ssh_install.py",
-    "shell_map/parent_process.py", "trees/guard.py",
+    "shell_map/parent_process.py", "trees/sentry.py",
 }  # fmt: skip
 # Code for a second shell is in single quotes on purpose (SC2016), and sourced files are elsewhere (SC1091).
 IGNORED = {2016, 1091}
@@ -104,7 +104,7 @@ def generated(monkeypatch):
         "programs/sandbox.py": literals("programs/sandbox.py", "^test "),
         "programs/set_variables.py": literals("programs/set_variables.py", "^exec "),
         "shell_map/workdir.py": [workdir.entered(each).line for each in commands],
-        "submitter/input_files.py": [input_files.GUARD],
+        "submitter/input_files.py": [input_files.COPIES_CHECK],
         "worker/packages/children.py": [children.command_script(Path(AWKWARD), "a", "b")],
     }
 

@@ -20,7 +20,7 @@ from tasksprint.cli.jobs import run, submit  # noqa: F401  # Imported before pri
 from tasksprint.limits import WIRE_VERSION
 from tasksprint.local.cluster import free_ports
 from tasksprint.storage import publish  # noqa: F401
-from tasksprint.submitter import job_follower  # noqa: F401  # Imported before privileges are dropped.
+from tasksprint.submitter import job_watch  # noqa: F401  # Imported before privileges are dropped.
 from tasksprint.transport.tls import own_keys
 from tasksprint.wire import messages as wire
 

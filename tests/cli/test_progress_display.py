@@ -9,7 +9,7 @@ from tasksprint import JobFailed
 from tasksprint.api.jobs.results import result_of
 from tasksprint.cli.commands import run_program
 from tasksprint.cli.progress_display import PlainDisplay, ProgressDisplay, hint
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 from tasksprint.submitter.outputs import FetchFailure
 from tasksprint.wire import messages as wire
 

@@ -16,8 +16,8 @@ from tasksprint.client.core import effects
 from tasksprint.client.logs.job_logs import NodeOutputFile
 from tasksprint.client.program_cache import ProgramCache
 from tasksprint.client.task_inputs import STEP_INPUTS
-from tasksprint.programs.companion import Companion
 from tasksprint.programs.node_process import Run
+from tasksprint.programs.sidecar import Sidecar
 from tasksprint.storage.programs import content_hash, pack_program
 from tasksprint.storage.result_store import digest_file
 from tasksprint.wire import node_protocol
@@ -85,7 +85,7 @@ def test_node_start_without_file_descriptors_leaks_nothing(
         if where == "popen":
             monkeypatch.setattr("subprocess.Popen", full)
         else:
-            monkeypatch.setattr(Companion, "_start", full)
+            monkeypatch.setattr(Sidecar, "_start", full)
         info = type(INFO)(INFO.job, INFO.job_id, INFO.name, ["sleep", "1000"], "", 5, 0)
         perform(agent, effects.StartNode(7, info, 1))
         assert core.node_gone.call_args.args[:2] == (7, "cannot start 'sleep': Too many open files")

@@ -24,7 +24,7 @@ from tests.waiting import TIMEOUT_S, wait_until_async
 from tasksprint import limits
 from tasksprint.local.cluster import LocalCluster, free_ports
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import Outcome, follow
+from tasksprint.submitter.job_watch import Outcome, follow
 from tasksprint.submitter.new_jobs import new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.view.operations import JobSpec

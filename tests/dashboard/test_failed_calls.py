@@ -66,7 +66,7 @@ def test_each_failed_call_of_a_range_has_its_own_error(tmp_path):
         assert "task" not in page.value("document.querySelector('.tasks').innerText").casefold()
 
 
-def test_an_actor_with_leased_calls_is_busy_and_its_failures_are_listed(tmp_path):
+def test_an_actor_with_direct_calls_is_busy_and_its_failures_are_listed(tmp_path):
     with Executor(1) as executor, dashboard() as page:
         server, stop, futures = executor.actor(Server), threading.Event(), []
 
@@ -88,7 +88,7 @@ def test_an_actor_with_leased_calls_is_busy_and_its_failures_are_listed(tmp_path
         finally:
             stop.set()
             caller.join()
-        assert sum(future.was_leased for future in futures) > len(futures) / 2
+        assert sum(future.was_direct for future in futures) > len(futures) / 2
         failed = {str(it).partition(" (")[0]: f"LookupError: {it.exception()}" for it in futures if it.exception()}
         page.until(f"{text('.job .number')}.includes(' {len(futures):,} calls, {len(failed)} failed')")
         assert {row[0]: row[-1].strip() for row in listed(page, "failed")} == failed

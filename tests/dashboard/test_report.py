@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tasksprint.dashboard.accounting import account_of
+from tasksprint.dashboard.breakdown import breakdown_of
 from tasksprint.dashboard.report import page
 from tasksprint.dashboard.timeline import MachineTimeline, Timeline
 from tasksprint.wire.task_times import DONE, FAILED, FETCHED, Span
@@ -25,11 +25,11 @@ def timeline() -> Timeline:
 
 
 def test_each_moment_of_each_slot_has_one_reason(timeline: Timeline) -> None:
-    account = account_of(timeline)
-    assert (account.slots, account.span_s) == (3, 10)
-    assert sum(account.seconds.values()) == pytest.approx(30)
-    assert sum(sum(column.values()) for column in account.columns) == pytest.approx(30)
-    assert {kind: round(seconds, 3) for kind, seconds in account.seconds.items()} == {
+    breakdown = breakdown_of(timeline)
+    assert (breakdown.slots, breakdown.span_s) == (3, 10)
+    assert sum(breakdown.seconds.values()) == pytest.approx(30)
+    assert sum(sum(column.values()) for column in breakdown.columns) == pytest.approx(30)
+    assert {kind: round(seconds, 3) for kind, seconds in breakdown.seconds.items()} == {
         "computing": 15,  # Tasks 1 to 4.
         "lost": 1,  # Task 5.
         "retried": 0,
@@ -45,10 +45,10 @@ def test_each_moment_of_each_slot_has_one_reason(timeline: Timeline) -> None:
         "coordination": 3,  # The other two slots, from 4.5 to 6.
         "nothing": 7,  # One slot of `one` while task 3 runs, and `two` after task 5.
     }
-    assert account.advice[0].startswith("23% of the time: no task for this slot")
-    assert "fewer machines" not in account.advice[0], "all three slots were needed at first"
+    assert breakdown.advice[0].startswith("23% of the time: no task for this slot")
+    assert "fewer machines" not in breakdown.advice[0], "all three slots were needed at first"
     timeline.machines[0].slots = 3
-    assert account_of(timeline).advice[0].endswith("or use fewer machines.")
+    assert breakdown_of(timeline).advice[0].endswith("or use fewer machines.")
 
 
 def test_the_report_is_self_contained_and_escapes_names(timeline: Timeline) -> None:
@@ -63,12 +63,12 @@ def test_cores_failed_calls_and_the_start_of_a_machine_decide_the_shares() -> No
     early, late = MachineTimeline("early", slots=3), MachineTimeline("late", slots=1, started_s=8)
     early.tasks = [Span(DONE, 1, 1, 1, "work", 0, 10, cores=2, calls=20, raised=5)]
     late.tasks = [ran(2, 1, 8, 9)]
-    account = account_of(Timeline("1" * 32, "", [early, late], outages=[(9, 11)], noun="call"))
-    assert {kind: seconds for kind, seconds in account.seconds.items() if seconds} == {
+    breakdown = breakdown_of(Timeline("1" * 32, "", [early, late], outages=[(9, 11)], noun="call"))
+    assert {kind: seconds for kind, seconds in breakdown.seconds.items() if seconds} == {
         "computing": 16, "lost": 5, "leftover": 10, "outage": 1,
     }  # fmt: skip
-    assert (account.stages[0].count, account.stages[0].failed) == (21, 5)
-    assert "task" not in " ".join(account.advice).replace("tasksprint", "")
+    assert (breakdown.stages[0].count, breakdown.stages[0].failed) == (21, 5)
+    assert "task" not in " ".join(breakdown.advice).replace("tasksprint", "")
 
 
 def test_the_gaps_between_calls_get_the_causes_that_the_script_has_recorded() -> None:
@@ -81,6 +81,6 @@ def test_the_gaps_between_calls_get_the_causes_that_the_script_has_recorded() ->
     ]
     timeline = Timeline("1" * 32, "", [machine], [MachineTimeline("unused", slots=1)], noun="call")
     timeline.status = {"state": "done", "error": "", "calls": {"stages": {}, "has_more": False, "waits": waits}}
-    seconds = {kind: seconds for kind, seconds in account_of(timeline).seconds.items() if seconds}
+    seconds = {kind: seconds for kind, seconds in breakdown_of(timeline).seconds.items() if seconds}
     assert seconds == pytest.approx({"computing": 3, "nothing": 3, "machine": 10, "script": 24, "coordination": 12})
     assert "A call needs {a} &lt;b&gt;" in page(timeline)

@@ -126,8 +126,8 @@ def test_the_page_says_that_it_is_old_once_the_dashboard_has_stopped(tmp_path):
 
 
 def test_each_executor_of_a_script_has_its_own_final_counts(tmp_path):
-    leased = "with Executor(2) as executor:\n    for _ in range(700):\n        executor.submit(abs, 1).result()"
-    with script(tmp_path / "two.py", f"{IN_BLOCK}\n{leased}", count=30) as process, dashboard() as page:
+    direct = "with Executor(2) as executor:\n    for _ in range(700):\n        executor.submit(abs, 1).result()"
+    with script(tmp_path / "two.py", f"{IN_BLOCK}\n{direct}", count=30) as process, dashboard() as page:
         process.go()
         process.wait()
         page.until(f"{text('.job.past .number:not(.ended, .left)')} === '700 of 700 calls|done|30 of 30 calls|done'")

@@ -90,7 +90,7 @@ def test_a_cluster_starts_without_a_machine_that_refuses_and_is_deleted(home, ca
     with Cluster.ssh(["b", "a"], slots=1, ssh=ssh, tasksprint=f"{sys.executable} -m tasksprint") as cluster:
         with Executor(cluster, requirements=[]) as ex:
             assert ex.submit(os.getppid).result() != os.getpid()
-        assert list(home.glob("hosts/*/a/lease"))
+        assert list(home.glob("hosts/*/a/keepalive"))
     assert caplog.messages == [
         "the cluster starts without a machine: b refuses the login: check the user name, or install your key with "
         "`ssh-copy-id b` "
@@ -110,7 +110,7 @@ def test_a_cluster_with_a_name_outlives_its_script_until_down(home):
         with cluster() as second, Executor(second, name="scan", requirements=[]) as ex:
             assert [each.id for each in second.clients()] == [client]
             assert [each.result() for each in ex.futures()] == [worker] == [ex.submit(os.getpid).result()]
-        assert not list(home.glob("hosts/*/a/lease"))
+        assert not list(home.glob("hosts/*/a/keepalive"))
     finally:
         subprocess.run([sys.executable, "-m", "tasksprint", "down", "lab", "--forget"], check=True, capture_output=True)
     assert not [*home.glob("hosts/*/*"), *home.glob("clusters/*.json"), *home.glob("secrets/*")]

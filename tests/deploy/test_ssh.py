@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from tests.cli.by_hand import done_here
 
-from tasksprint.deploy import host, ssh, ssh_lease
+from tasksprint.deploy import host, keepalive, ssh
 from tasksprint.deploy.deployment import Deployment, load_deployment, open_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.remote_shell import diagnose, find_reply, quote
@@ -256,15 +256,15 @@ def test_up_passes_the_client_timeout_to_the_coordinators(tmp_path: Path, words:
     assert "--client-timeout=30" in done.stdout, done.stderr
 
 
-def test_a_lease_ends_after_a_period_without_a_renewal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_keepalive_ends_after_a_period_without_a_renewal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     periods = []
 
     async def sleep(seconds: float) -> None:
         periods.append(seconds)
         if len(periods) < 3:
-            os.utime(tmp_path / "lease", (0, len(periods)))
+            os.utime(tmp_path / "keepalive", (0, len(periods)))
 
-    ssh_lease.renew_lease(tmp_path)
+    keepalive.renew(tmp_path)
     monkeypatch.setattr(host.asyncio, "sleep", sleep)
-    asyncio.run(ssh_lease.lease_expiry(tmp_path, 60))
+    asyncio.run(keepalive.expiry(tmp_path, 60))
     assert periods == [60] * 3

@@ -14,16 +14,16 @@ from tasksprint.programs.child import expanded
 from tasksprint.programs.command_variables import without_values
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.programs.sandbox import KEYS, NoSandbox, Sandbox
-from tasksprint.submitter.input_files import GUARD
+from tasksprint.submitter.input_files import COPIES_CHECK
 
 VALUE = "made-up value"
 ASSIGNMENTS = [f"KEY={VALUE}", "EMPTY=", "a.b=c=d\n'$e", "BYTES=\udcff", "LANG=C", "PATH=/usr/bin:/bin:/elsewhere"]
 # Release 0.6 has stored jobs with this check of the client's release.
-RELEASE_GUARD = ["sh", "-c", '"$0" -c "$1" && shift && exec "$@"', "@python", "pass"]
+RELEASE_CHECK = ["sh", "-c", '"$0" -c "$1" && shift && exec "$@"', "@python", "pass"]
 WRAPPERS = {
     "none": [],
     "files": LAUNCHER,
-    "all": ["sh", "-c", GUARD, "@python", ".", *RELEASE_GUARD, *LAUNCHER],
+    "all": ["sh", "-c", COPIES_CHECK, "@python", ".", *RELEASE_CHECK, *LAUNCHER],
     "variables": ["env", "KEY=earlier", "OTHER=1"],
 }
 ENVIRONMENT = {"PATH": os.defpath, "LANG": "C"}

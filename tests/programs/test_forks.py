@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from tasksprint.programs.companion import Companion
+from tasksprint.programs.sidecar import Sidecar
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -25,9 +25,9 @@ def test_a_fork_waits_until_a_process_has_started(monkeypatch):
         events.append("started")
         return start(*arguments, **options)
 
-    thread, companion = threading.Thread(target=fork), Companion(["/bin/cat"], list)
+    thread, sidecar = threading.Thread(target=fork), Sidecar(["/bin/cat"], list)
     monkeypatch.setattr(subprocess, "Popen", start_during_a_fork)
-    companion.send("")
+    sidecar.send("")
     thread.join()
-    companion.close()
+    sidecar.close()
     assert events == ["started", "forked"]

@@ -52,21 +52,21 @@ def test_an_sdk_node_runs_tasks_and_reports_logs_and_errors(play: Play, processe
     play(scenario())
 
 
-def test_the_guard_gets_a_deadline_without_rounding(monkeypatch):
-    monkeypatch.setattr(deadlines, "Companion", companion := Mock())
+def test_the_watchdog_gets_a_deadline_without_rounding(monkeypatch):
+    monkeypatch.setattr(deadlines, "Sidecar", sidecar := Mock())
     deadlines.Deadlines().set(7, 1000.0004)
-    (line,) = companion().send.call_args.args
+    (line,) = sidecar().send.call_args.args
     assert float(line.split()[1]) == 1000.0004
 
 
-def test_the_guards_kill_is_no_crash_even_if_the_deadline_is_renewed_afterwards(
+def test_the_watchdogs_kill_is_no_crash_even_if_the_deadline_is_renewed_afterwards(
     play: Play, processes: Processes, tmp_path: Path
 ) -> None:
     async def scenario() -> None:
         node = await started("exec sleep 100", tmp_path, processes)
         node.run(1, "a")
         node.node.end_by(time.monotonic() + 0.05)
-        # The client stalls until the guard has acted.
+        # The client stalls until the watchdog has acted.
         os.waitid(os.P_PID, node.node.pid, os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222
         node.node.end_by(time.monotonic() + 100)
         _, kind, _, unstarted = await node.has("ended")

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tasksprint.sim.lockstep.guest_process import close_fork_servers
+from tasksprint.sim.lockstep.puppet_process import close_fork_servers
 
 
 @pytest.fixture

@@ -157,7 +157,7 @@ def test_all_clients_including_new_ones_get_copies_once_if_one_cannot_see_the_fi
     cluster.done.clear()
 
     async def again(submitted: SubmittedFiles) -> None:
-        assert submitted.guarded(["node"])[-2:] == [f"{KEPT}/{submitted._name}", "node"]
+        assert submitted.with_check(["node"])[-2:] == [f"{KEPT}/{submitted._name}", "node"]
 
     run_scenario(cluster, again)
     assert "keep" not in {name for name, _ in cluster.done}
@@ -245,7 +245,7 @@ def test_no_node_starts_on_a_copy_that_was_damaged_after_the_submitters_check(cl
     def start_node(submitted: SubmittedFiles, client: str) -> bytes:
         work = cluster.folder / client / "jobs" / "job" / "work"
         # The client resolves the path of the copies like this.
-        command = [word.replace(KEPT, kept_for("")) for word in expanded(submitted.guarded(["echo", "started"]))]
+        command = [word.replace(KEPT, kept_for("")) for word in expanded(submitted.with_check(["echo", "started"]))]
         return subprocess.run(command, cwd=work, capture_output=True, check=False).stdout
 
     async def scenario(submitted: SubmittedFiles) -> None:

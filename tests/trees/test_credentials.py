@@ -60,7 +60,7 @@ def test_so_does_one_that_raises_for_lack_of_a_program(new_script):
     def call():
         with suppress(FileNotFoundError), worker.copy.sparing(is_mirrored=True):
             subprocess.run(["absent-program"], check=False)
-        return worker.copy.guard.misses.programs()
+        return worker.copy.sentry.misses.programs()
 
     assert worker.call(call) == ["absent-program"]
 

@@ -76,7 +76,7 @@ def test_an_argument_that_names_a_file_of_a_home_directory_is_found(new_script):
     write(".", {"data.csv": "1"})
     os.environ["HOME"] = os.getcwd()
     worker = Worker(new_script())
-    find = partial(worker.copy.guard.unusable_in, may_be_absolute=False)
+    find = partial(worker.copy.sentry.unusable_in, may_be_absolute=False)
     assert "home directory" in worker.call(lambda: find([{"path": Path("data.csv")}]))[1]
     assert worker.call(lambda: find(["new.csv", "data", 1.5])) is None
 

@@ -119,7 +119,7 @@ def test_with_a_list_of_files_hidden_entries_count_as_absent_but_others_do_not(n
 @in_child
 def test_what_an_initializer_has_missed_counts_for_each_call(script):
     def initialize():
-        with worker.copy.guard.setting_up():
+        with worker.copy.sentry.setting_up():
             glob.glob("../data/*")
 
     worker = Worker(script)

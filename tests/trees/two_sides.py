@@ -71,13 +71,13 @@ class Worker:
         copy.show(layers or self._script.layers())
         os.chdir(copy.local(copy.scope.here))
         copy.begin()
-        copy.guard.resume()
-        copy.guard.misses.arguments = [call]
+        copy.sentry.resume()
+        copy.sentry.misses.arguments = [call]
         self.change = b""
         try:
-            value = copy.guard.misses.result = call()
+            value = copy.sentry.misses.result = call()
         finally:
-            copy.guard.pause()
+            copy.sentry.pause()
             copy.write_change(lambda size: stream, 1)
             copy.undo()
             self.change = stream.getvalue()

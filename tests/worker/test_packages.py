@@ -11,7 +11,7 @@ import sys
 import pytest
 from tests.toy_packages import as_by_pip, install
 
-from tasksprint.deploy import host, ssh_lease
+from tasksprint.deploy import host, keepalive
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.worker.caller_code.requirements import provide
@@ -75,18 +75,18 @@ def test_a_machine_with_the_scripts_environment_installs_and_writes_nothing(tmp_
     assert sys.meta_path == finders
 
 
-@pytest.mark.parametrize("is_leased", [False, True])
-def test_forgetting_a_host_removes_the_environments_that_are_not_in_use(tmp_path, monkeypatch, is_leased):
+@pytest.mark.parametrize("is_required", [False, True])
+def test_forgetting_a_host_removes_the_environments_that_are_not_in_use(tmp_path, monkeypatch, is_required):
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
     user = tmp_path / "requirements" / "user-1"
     environments.use(user / "old").close()
     environments.write_protect(install(user / "old" / "overlay", "toy", "1").parent)
     (folder := tmp_path / "hosts" / "lab").mkdir(parents=True)
-    if is_leased:
-        ssh_lease.renew_lease(folder)
+    if is_required:
+        keepalive.renew(folder)
     with environments.use(user / "used"):
         host.stop_host(folder, forget=True)
-    assert sorted(os.listdir(user)) == ["old"] * is_leased + ["used"]
+    assert sorted(os.listdir(user)) == ["old"] * is_required + ["used"]
 
 
 def test_uv_gets_the_settings_of_pip_unless_it_has_its_own(tmp_path):

@@ -28,7 +28,7 @@ from tasksprint.storage.publish import check_target
 from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import Outcome, wait_for_end
+from tasksprint.submitter.job_watch import Outcome, wait_for_end
 from tasksprint.wire.messages import JobUpdate
 
 

@@ -43,9 +43,9 @@ def _early_daemons() -> AbstractContextManager[None]:
     """Let the daemons of `run` import their modules while the command imports its own and examines the input."""
     if sys.argv[1:2] != ["run"] or not sys.argv[2:] or "--help" in sys.argv:
         return nullcontext()
-    from tasksprint.programs import standby
+    from tasksprint.programs import early_daemons
 
-    return standby.for_command()
+    return early_daemons.for_command()
 
 
 def _run_owned(daemon: str) -> None:
@@ -74,23 +74,23 @@ def _preload(daemon: str) -> None:
     Startup time matters because a script or command that starts a local cluster waits for its daemons.
     """
     gc.disable()
-    from tasksprint.programs import fork_server, standby
+    from tasksprint.programs import early_daemons, fork_server
 
     fork_server.start()
     for module in _SHARED:
         __import__(module)
-    is_standby = sys.argv[-1].startswith(standby.OPTION)
-    if is_standby and standby.fork_coordinator():
+    is_early = sys.argv[-1].startswith(early_daemons.OPTION)
+    if is_early and early_daemons.fork_coordinator():
         daemon = "coordinator"
     for module in _DAEMONS[daemon]:
         __import__(module)
     gc.freeze()
     gc.enable()
-    if is_standby:
+    if is_early:
         from tasksprint.cli.own_command_line import show
 
         python = sys.orig_argv[: 1 - len(sys.argv)]
-        standby.await_arguments()
+        early_daemons.await_arguments()
         show([*python, *sys.argv[1:]])
 
 

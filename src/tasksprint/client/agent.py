@@ -32,10 +32,10 @@ from tasksprint.client.data.fetch_server import FetchServer
 from tasksprint.client.data.integrity import IntegrityChecker
 from tasksprint.client.data.joined_uploads import join
 from tasksprint.client.data.output_store import OutputStore
-from tasksprint.client.data.permits import Permits
 from tasksprint.client.data.ranges import Ranges, RangeServices
 from tasksprint.client.data.result_copier import ResultCopier
 from tasksprint.client.data.stores import Stores
+from tasksprint.client.data.warrants import Warrants
 from tasksprint.client.data_dir import set_aside_checkpoints
 from tasksprint.client.nodes.events import NodeEvents
 from tasksprint.client.nodes.lifecycle import NodeLifecycle
@@ -69,20 +69,20 @@ class Agent:
         # A part gets those that are created before it. It reaches a later one only through a function.
         self.nodes = nodes = NodeTable()
         self.stores = stores = Stores(runtime, lambda hash, offset: self.connection.request_program(hash, offset))
-        permits = Permits(lambda job_id: job_id in runtime.core.numbers or job_id in runtime.core.kept.owners)
-        self.fetcher = Fetcher(runtime.identity, shares_files=True, permits=permits)
+        warrants = Warrants(lambda job_id: job_id in runtime.core.numbers or job_id in runtime.core.kept.owners)
+        self.fetcher = Fetcher(runtime.identity, shares_files=True, warrants=warrants)
         self._integrity = integrity = IntegrityChecker(runtime, stores.logs, lambda bad: runs.discard_nodes(bad))
         arrivals = Arrivals(runtime, stores, integrity, lambda attempt, result: self.fetch_server.made(attempt, result))
         self._uploads = uploads = CallerUploads(self.fetcher, runtime.job_folder, arrivals.made, arrivals.result_failed)
         services = RangeServices(runtime, stores.logs, integrity, self._push, lambda *end: self.events.node_done(*end))
         self._ranges = ranges = Ranges(services)
-        self.output_store = OutputStore(runtime, permits, config.folder / "kept", stores.remover)
+        self.output_store = OutputStore(runtime, warrants, config.folder / "kept", stores.remover)
         self.fetch_server: FetchServer = FetchServer(
             runtime, stores, nodes, integrity, uploads, ranges, self.output_store
         )
         self.server = Server(runtime.identity, {"fetch": self.fetch_server.handlers})
         self.connection: CoordinatorConnection = CoordinatorConnection(
-            runtime, stores.programs, permits, self.server, self.end
+            runtime, stores.programs, warrants, self.server, self.end
         )
         self.ready = self.connection.ready
         channels, has_pids = self.fetch_server.channels, isinstance(self.processes, SystemProcesses)

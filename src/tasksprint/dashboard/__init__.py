@@ -5,7 +5,7 @@
 - `call_list`, `losses` and `wording` present what the scripts and the leader have reported. Events are never inferred
   from the difference between two polls.
 - `timeline` collects the times at which a job's tasks ran, and `stored_cluster` reads the job from the directory of a
-  cluster that has ended. `perfetto` exports these times as a trace. `accounting` analyses them, and `report` shows the
+  cluster that has ended. `perfetto` exports these times as a trace. `breakdown` analyses them, and `report` shows the
   analysis as HTML.
 - `browsers/` is a separate web site. A browser that opens it joins the cluster as a client.
 

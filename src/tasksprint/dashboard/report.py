@@ -9,7 +9,7 @@ from string import Template
 
 from tasksprint.api.jobs.script_account import outcome_of
 from tasksprint.basics.units import counted
-from tasksprint.dashboard.accounting import COLUMNS, KINDS, Account, account_of
+from tasksprint.dashboard.breakdown import COLUMNS, KINDS, Breakdown, breakdown_of
 from tasksprint.dashboard.call_list import unlisted_skips
 from tasksprint.dashboard.timeline import Timeline
 from tasksprint.wire.job_progress import JobProgress
@@ -65,44 +65,43 @@ DETAILS = Template("""<section><h2>What would help most</h2>$advice</section>
 
 def page(timeline: Timeline) -> str:
     """Return the report as an HTML document."""
-    account, noun = account_of(timeline), timeline.noun
+    breakdown, noun = breakdown_of(timeline), timeline.noun
     progress = JobProgress.of_job(timeline.status) if "calls" in timeline.status else None
-    has_times = any(account.seconds.values())
-    where = (
-        f" in {span(account.span_s)} on {counted(account.slots, 'slot')} of {counted(len(account.machines), 'machine')}"
-    )
+    has_times = any(breakdown.seconds.values())
+    slots, machines = counted(breakdown.slots, "slot"), counted(len(breakdown.machines), "machine")
+    where = f" in {span(breakdown.span_s)} on {slots} of {machines}"
     return PAGE.substitute(
         name=escape(timeline.name or "job"),
         job=escape(timeline.job),
         when=time.strftime("%Y-%m-%d %H:%M", time.localtime(timeline.span_s[0] or timeline.status.get("began_s", 0))),
-        tasks=progress or counted(sum(stage.count for stage in account.stages), noun),
+        tasks=progress or counted(sum(stage.count for stage in breakdown.stages), noun),
         where=where if has_times else "",
         height=HEIGHT,
         notices="".join(_notices(timeline)),
-        shares=_shares(account, noun) if has_times else f"<p>No client has the time of a finished {noun}.</p>",
-        failures=_failures(timeline, account),
+        shares=_shares(breakdown, noun) if has_times else f"<p>No client has the time of a finished {noun}.</p>",
+        failures=_failures(timeline, breakdown),
         skipped=_skipped(timeline),
-        details=_details(account, noun) if has_times else "",
+        details=_details(breakdown, noun) if has_times else "",
     )
 
 
-def _shares(account: Account, noun: str) -> str:
-    kinds = table(["", "share", "slot time"], _kinds(account, noun))
+def _shares(breakdown: Breakdown, noun: str) -> str:
+    kinds = table(["", "share", "slot time"], _kinds(breakdown, noun))
     return SHARES.substitute(
-        part=f"{account.part('computing'):.0%}", noun=noun, bar="".join(_bar(account, noun)), kinds=kinds
+        part=f"{breakdown.part('computing'):.0%}", noun=noun, bar="".join(_bar(breakdown, noun)), kinds=kinds
     )
 
 
-def _details(account: Account, noun: str) -> str:
+def _details(breakdown: Breakdown, noun: str) -> str:
     longest = "longest task" if noun == "task" else "number for replay"
-    advice = "".join(f"<li>{escape(sentence)}" for sentence in account.advice)
+    advice = "".join(f"<li>{escape(sentence)}" for sentence in breakdown.advice)
     return DETAILS.substitute(
         advice=f"<ol>{advice}</ol>" if advice else "<p>Nothing stands out.</p>",
-        picture=_picture(account),
-        span=span(account.span_s),
+        picture=_picture(breakdown),
+        span=span(breakdown.span_s),
         title=f"{noun.capitalize()}s",
-        stages=table(["name", f"{noun}s run", "failed", "total", "median", "longest", longest], _stages(account)),
-        by_machine=table(["client", "address", "slots", "computing"], _machines(account)),
+        stages=table(["name", f"{noun}s run", "failed", "total", "median", "longest", longest], _stages(breakdown)),
+        by_machine=table(["client", "address", "slots", "computing"], _machines(breakdown)),
     )
 
 
@@ -146,10 +145,10 @@ def _notices(timeline: Timeline) -> Iterator[str]:
         yield f"<p>This report is incomplete: {escape('; '.join(timeline.gaps))}. The shares are those of the rest.</p>"
 
 
-def _failures(timeline: Timeline, account: Account) -> str:
+def _failures(timeline: Timeline, breakdown: Breakdown) -> str:
     """Return the section about failures, in which calls with the same error share a row."""
     has_counts = "calls" in timeline.status
-    count = JobProgress.of_job(timeline.status).failed if has_counts else sum(each.failed for each in account.stages)
+    count = JobProgress.of_job(timeline.status).failed if has_counts else sum(each.failed for each in breakdown.stages)
     if not count:
         return ""
     groups: dict[tuple[str, str], list[str]] = {}
@@ -178,36 +177,36 @@ def _skipped(timeline: Timeline) -> str:
     return f'<section id="skipped"><h2>{title}</h2>{listed}{rest}</section>\n'
 
 
-def _bar(account: Account, noun: str) -> Iterator[str]:
+def _bar(breakdown: Breakdown, noun: str) -> Iterator[str]:
     for kind, colour in COLOURS.items():
-        part = account.part(kind)
+        part = breakdown.part(kind)
         if part > 0.001:
             title = f"{KINDS[kind].format(noun=noun)}: {part:.1%}"
             yield f'<i style="background:{colour};width:{part:.3%}" title="{title}"></i>'
 
 
-def _kinds(account: Account, noun: str) -> Iterator[list[str]]:
+def _kinds(breakdown: Breakdown, noun: str) -> Iterator[list[str]]:
     for kind, colour in COLOURS.items():
-        if account.seconds[kind] > 0:
+        if breakdown.seconds[kind] > 0:
             dot = f'<span class="dot" style="background:{colour}"></span>'
-            yield [dot + KINDS[kind].format(noun=noun), f"{account.part(kind):.1%}", span(account.seconds[kind])]
+            yield [dot + KINDS[kind].format(noun=noun), f"{breakdown.part(kind):.1%}", span(breakdown.seconds[kind])]
 
 
-def _stages(account: Account) -> Iterator[list[str]]:
-    for stage in account.stages:
+def _stages(breakdown: Breakdown) -> Iterator[list[str]]:
+    for stage in breakdown.stages:
         times = [span(seconds) for seconds in (stage.total_s, stage.median_s, stage.longest_s)]
         yield [escape(stage.name), f"{stage.count:,}", f"{stage.failed:,}", *times, str(stage.longest)]
 
 
-def _machines(account: Account) -> Iterator[list[str]]:
-    for machine, slots, part in sorted(account.machines, key=lambda row: row[2]):
+def _machines(breakdown: Breakdown) -> Iterator[list[str]]:
+    for machine, slots, part in sorted(breakdown.machines, key=lambda row: row[2]):
         yield [escape(machine.client), escape(machine.host or machine.address), str(slots), f"{part:.0%}"]
 
 
-def _picture(account: Account) -> str:
+def _picture(breakdown: Breakdown) -> str:
     """Return a stacked SVG chart of slot usage, with one column per time bucket."""
     parts = []
-    for place, column in enumerate(account.columns):
+    for place, column in enumerate(breakdown.columns):
         whole, top = sum(column.values()) or 1.0, float(HEIGHT)
         for kind, colour in COLOURS.items():
             high = HEIGHT * column[kind] / whole

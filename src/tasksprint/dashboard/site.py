@@ -87,8 +87,8 @@ def site(watch: Watcher, hosts: Collection[str]) -> Starlette:
     routes = [Route("/", file(HERE / "page.html")), *(Route(f"/{name}", file(HERE / name)) for name in FILES)]
     routes += [Route("/state", state), Route("/timeline", timeline), Route("/metrics", metrics)]
     routes += [Route("/job/{job}", job), Route("/log/{job}", log), Route("/tasks/{job}", tasks)]
-    guards = [Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts)), Middleware(SameOrigin)]
-    return Starlette(routes=routes, middleware=guards, exception_handlers={ClusterError: unanswered})
+    checks = [Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts)), Middleware(SameOrigin)]
+    return Starlette(routes=routes, middleware=checks, exception_handlers={ClusterError: unanswered})
 
 
 def _job(request: Request) -> str:

@@ -15,9 +15,9 @@ in the login file, from which a process opens its own tunnel if a direct connect
 first prints a marker, which tells a failed login from a failed command (`ssh_calls`).
 
 `Cluster.ssh` leaves starting and stopping to a process that watches the script (`ssh_for_script`). The daemons are not
-tied to an SSH session, because they must survive an outage. They end when a lease is not renewed. With a `name`, there
-is no lease, and the cluster is the same as one of `up ssh`. An idle session with each machine tells that process of a
-reboot (`ssh_keeper`).
+tied to an SSH session, because they must survive an outage. They end when a keepalive is not renewed. With a `name`,
+there is no keepalive, and the cluster is the same as one of `up ssh`. An idle session with each machine tells that
+process of a reboot (`ssh_keeper`).
 
 The autoscaler runs beside the only coordinator, reads the demand with a query, and keeps no state but Slurm's queue
 (`slurm.autoscaler`, `autoscaling_policy`). It reports its allocations to the leader, which only displays them, so they

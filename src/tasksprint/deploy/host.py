@@ -6,7 +6,7 @@ The host's directory, `~/.tasksprint/hosts/CLUSTER/NAME`, contains:
 - `host.json`, which describes the daemons and exists only while they are ready. Its key `stopped` lists the
   daemons that have since exited for good, such as a drained client.
 - `lock`, which the host holds while it runs, so that a second start detects the first.
-- `lease`, only for `Cluster.ssh`. The host stops if this file is not touched in time.
+- `keepalive`, only for `Cluster.ssh`. The host stops if this file is not touched in time.
 - `pid`, the process id that `stop_host` signals.
 """
 
@@ -32,7 +32,7 @@ from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
-from tasksprint.deploy.ssh_lease import is_leased
+from tasksprint.deploy.keepalive import is_required
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import ID_CHARS, TOKEN_LIFE_S
 from tasksprint.local.errors import LocalError
@@ -172,7 +172,7 @@ def is_ready(folder: Path) -> bool:
 
 def set_aside(folder: Path) -> None:
     """Move the directory of a stopped host to `hosts/CLUSTER.aside-*`. That of a temporary cluster is deleted."""
-    if is_leased(folder):
+    if is_required(folder):
         delete_folder(folder)
     else:
         folder.rename(Path(tempfile.mkdtemp(prefix=f"{folder.parent.name}.aside-", dir=folder.parents[1]), folder.name))
@@ -208,7 +208,7 @@ def stop_host(folder: Path, forget: bool) -> bool:
 
 
 def _forget(folder: Path) -> None:
-    if is_leased(folder):  # The next `Cluster.ssh` has another name, and reuses the packages.
+    if is_required(folder):  # The next `Cluster.ssh` has another name, and reuses the packages.
         delete_folder(folder)
         with suppress(OSError):
             folder.parent.rmdir()

@@ -137,7 +137,7 @@ class Machines:
         await self.order.run(_in_order(self._deployment, hosts), on_end)
 
     async def is_running(self, host: str) -> bool:
-        """Ask a machine, which renews its lease and the token."""
+        """Ask a machine, which renews its keepalive and the token."""
         try:
             ready = await _run(self.calls, self._deployment, host, "--show")
         except HostFailed:
@@ -197,7 +197,7 @@ def stop(deployment: Deployment, forget: bool, report: Report) -> None:
     With `forget`, also delete the cluster's data on them.
     """
     machines = _machines(deployment)
-    removes_packages = forget and "lease" not in deployment.settings
+    removes_packages = forget and "keepalive" not in deployment.settings
     timeout_s = FORGET_TIMEOUT_S if removes_packages else 0
 
     deployment.settings[STOPPED] = "yes"
@@ -285,7 +285,7 @@ def _command(deployment: Deployment, host: str, *arguments: str) -> str:
     """Return the command that runs `tasksprint host` with these arguments on a machine."""
     words = ["host", "--cluster", deployment.cluster, "--name", host, *arguments]
     if "--detach" in arguments:
-        words += [f"--{name}={it}" for name, it in deployment.settings.items() if name in (*HOST_OPTIONS, "lease")]
+        words += [f"--{name}={it}" for name, it in deployment.settings.items() if name in (*HOST_OPTIONS, "keepalive")]
     return " ".join([_program(deployment, host), *map(remote_shell.quote, words)])
 
 

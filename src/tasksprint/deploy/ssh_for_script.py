@@ -1,10 +1,10 @@
 """The process that starts the machines of `Cluster.ssh`, and stops them when the script ends, however it ends.
 
 `api.ssh_process` starts it, and describes the protocol. The machines' daemons do not depend on a connection, so they
-survive an outage of the network. In case this machine goes away altogether, they need a lease, which `ssh_keeper`
+survive an outage of the network. In case this machine goes away altogether, they need a keepalive, which `ssh_keeper`
 renews.
 
-A cluster with a name has no lease, and is not stopped. It is the same as one of `up ssh`, but needs no login.
+A cluster with a name has no keepalive, and is not stopped. It is the same as one of `up ssh`, but needs no login.
 
 The script waits for slow machines for 20 seconds after the first is up.
 """
@@ -25,8 +25,8 @@ from tasksprint.deploy.deployment import (
     open_deployment,
     stop_deployment,
 )
+from tasksprint.deploy.keepalive import PERIOD_S
 from tasksprint.deploy.ssh_keeper import Keeper
-from tasksprint.deploy.ssh_lease import LEASE_S
 from tasksprint.deploy.tokens import secret_of
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import store_secret, stored_secret_digest
@@ -66,7 +66,7 @@ class ScriptCluster:
         name = self._request.cluster
         if load_deployment(name) is None:  # Otherwise an earlier process has been killed, and this one only cleans up.
             try:
-                asyncio.run(self._serve(Deployment(name, "ssh", {}, settings={"lease": str(LEASE_S)})))
+                asyncio.run(self._serve(Deployment(name, "ssh", {}, settings={"keepalive": str(PERIOD_S)})))
             except (ClusterError, OSError) as error:
                 _reply(Reply(error=str(error)))
         if (deployment := load_deployment(name)) is not None:

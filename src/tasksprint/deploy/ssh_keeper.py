@@ -1,7 +1,7 @@
 """Keeps the machines of `Cluster.ssh` in their cluster while the script runs.
 
 Each machine that is up has an idle SSH session, which ends when the machine does. It is then started again as soon as
-it answers, and so is one that could not start at first. The sessions also pace the renewals of the machines' leases.
+it answers, and so is one that could not start at first. The sessions also pace the machines' keepalives.
 """
 
 import asyncio

@@ -29,7 +29,7 @@ from tasksprint.native.extensions import unpacker
 from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 from tasksprint.submitter.new_jobs import new_job_id
 
 ForJob = Callable[[object, str], tuple[str, Pickled]]  # See `StateSender.for_job`.

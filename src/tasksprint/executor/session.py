@@ -21,7 +21,7 @@ from tasksprint.executor.ranges.call_queue import CallQueue
 from tasksprint.executor.reports.report_relay import ReportRelay
 from tasksprint.executor.runtime.backends import Backend, OpenBackend
 from tasksprint.executor.runtime.call_runner import CallRunner
-from tasksprint.executor.runtime.handover import Handover
+from tasksprint.executor.runtime.departure import Departure
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.limit_warning import watch_limit
 from tasksprint.executor.runtime.named_calls import NamedCalls
@@ -40,7 +40,7 @@ from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.secret import SecretError
 from tasksprint.wire.channel import Reported
-from tasksprint.wire.leases import LeaseReply
+from tasksprint.wire.direct_calls import DirectReply
 from tasksprint.wire.letters import Posted
 from tasksprint.wire.messages import Pong
 
@@ -76,7 +76,7 @@ class Session:
         self.reports = ReportRelay(job, open_calls, self.runner.running)
         self.residents = Once(self._new_residents)  # Most scripts have no actors, and get no letters.
         stranded = StrandedCalls(job, directory, self._expects_reports)
-        self._handover = Handover(job, open_calls, self.files.failures, stranded, _is_unsent)
+        self._departure = Departure(job, open_calls, self.files.failures, stranded, _is_unsent)
         self.opened: Future[None] = Future()  # Resolved when the cluster has accepted the job.
         self.delays_exit = True  # Whether the end of the script waits for the calls.
         # The session's thread:
@@ -234,7 +234,7 @@ class Session:
 
     def _explain(self, error: BaseException, call: object) -> None:
         self.files.explain(error, call)
-        self._handover.on_rejected(error, call)
+        self._departure.on_rejected(error, call)
 
     def _on_letter(self, client: str, message: Posted) -> None:
         self.residents().post_office.receive(client, message)
@@ -249,7 +249,7 @@ class Session:
 
     def _connect(self, residents: Residents) -> None:
         self.job.calls.restart_listeners.append(residents.on_restart)
-        self.job.channels.receivers |= {Pong: residents.post_office.on_heard, LeaseReply: residents.replies.receive}
+        self.job.channels.receivers |= {Pong: residents.post_office.on_heard, DirectReply: residents.replies.receive}
 
     async def _main(self) -> None:
         reason, self._main_task = "the Executor was closed", asyncio.current_task()
@@ -324,7 +324,7 @@ class Session:
             if self.job.nodes is not None:
                 self.job.nodes.handle_records()  # Deliver a call's log records before its result.
             for end in ends:
-                self._handover.on_end(end)
+                self._departure.on_end(end)
                 self.named.adopt_ended(end)
                 self.job.deliver(end)
             self.named.check_loaded()
@@ -333,7 +333,7 @@ class Session:
 
     def _waits_for_workers(self) -> bool:
         """The workers of a long-running cluster stay if a named Executor leaves calls there."""
-        leaves_calls = self._handover.applies and not self.job.is_local and bool(self.open_calls.calls)
+        leaves_calls = self._departure.applies and not self.job.is_local and bool(self.open_calls.calls)
         return not (self._hurried.is_set() or self.open_calls.broken or leaves_calls)
 
     async def _end_workers(self, ends: WorkerEnds) -> None:
@@ -355,8 +355,8 @@ class Session:
             self.residents.made.close(at_once=at_once)
 
     async def _until_script_may_end(self) -> None:
-        if self._handover.applies:
-            await self._handover.wait()
+        if self._departure.applies:
+            await self._departure.wait()
             return
         while not self.open_calls.broken and self._needs_script():
             with contextlib.suppress(TimeoutError):
@@ -376,13 +376,13 @@ class Session:
         """
         await self._closing.wait()
         self.named.release()
-        wait = self._handover.stranded.unless_stranded
+        wait = self._departure.stranded.unless_stranded
         await wait(self._calls_ended())
         self.kept.fetch_wanted()
         await self.reports.fetch_last()
         if await wait(self._calls_ended()):  # The transfer of a kept result counts as a call.
             self._close_residents(at_once=True)
-            await self._handover.wait()
+            await self._departure.wait()
         if self.residents.made is not None:
             await wait(self.residents.made.save_named())
         if reason := await wait(self._calls_ended()):  # The user may have asked for another kept result meanwhile.
@@ -407,7 +407,7 @@ class Session:
 
     def _break(self, reason: str) -> None:
         """Mark the session as broken, and fail everything that waits for it."""
-        self._handover.before_break()
+        self._departure.before_break()
         self.open_calls.fail_all(reason)
         self.thread.abandon()
         for waited in (self.job.cluster, self.opened, self.named.loaded):

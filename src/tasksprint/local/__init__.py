@@ -23,7 +23,7 @@ them from new ones (`executor.runtime.kept_daemons`).
 Most of the time in which a local cluster starts goes into the imports of the script, the two daemons and the fork
 server. The first Executor therefore starts those processes before it imports its own parts
 (`executor.runtime.early_start`), and the client's process forks the coordinator's once it has imported what both need
-(`programs.standby`). `tasksprint run` does the same. Records are msgspec `Struct`s instead of dataclasses, which
+(`programs.early_daemons`). `tasksprint run` does the same. Records are msgspec `Struct`s instead of dataclasses, which
 compile their methods on each import. No module with records uses `from __future__ import annotations`, because msgspec
 would compile each string.
 

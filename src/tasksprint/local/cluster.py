@@ -28,8 +28,8 @@ from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 from tasksprint.programs import forks, private
+from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.programs.processes import SystemProcesses
-from tasksprint.programs.standby import Standbys
 from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.transport import Identity, LinkError, parse_address
@@ -80,13 +80,13 @@ class LocalCluster:
         trace: Path | None = None,
         client_timeout_ms: int = 0,
         forked_node: str = "",
-        standbys: Standbys | None = None,
+        early_daemons: EarlyDaemons | None = None,
         note: Callable[[str], None] = lambda text: None,
     ) -> None:
         self.replicas, self.clients, self.slots = replicas, clients, slots
         self.environment = environment  # Extra environment variables for the daemons.
         self.forked_node = forked_node  # The module of a Python node for which each client has a fork server, if any.
-        self._standbys = standbys
+        self._early_daemons = early_daemons
         self.supervise = supervise  # Whether to restart daemons that die.
         # Whether to also restart a daemon that exited cleanly, such as a drained client.
         self.restart_stopped = restart_stopped
@@ -198,7 +198,7 @@ class LocalCluster:
             environment[inheritance.FORKED_MODULE] = self.forked_node
         if self.in_memory and self.clients == 1:
             environment[inheritance.TEMPORARY] = str(self.folder)
-        self.supervisor.add(SupervisedDaemon(name, arguments, environment, self._standbys))
+        self.supervisor.add(SupervisedDaemon(name, arguments, environment, self._early_daemons))
 
     def _restart_delay_s(self, member: SupervisedDaemon, code: int) -> float | None:
         """The restart policy, which also fails the cluster if a daemon cannot run."""

@@ -19,8 +19,8 @@ from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, exit_reason
 from tasksprint.programs import slurm_allocation
 from tasksprint.programs.child import describe_exit
+from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.programs.processes import Child, SystemProcesses
-from tasksprint.programs.standby import Standbys
 
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
 KILLED_S = 10.0  # How long to wait for killed processes. They exit immediately unless a disk stalls.
@@ -32,7 +32,7 @@ class SupervisedDaemon(Struct):
     name: str
     words: list[str]  # The arguments of `tasksprint` for the next start.
     environment: Mapping[str, str] | None = None
-    standbys: Standbys | None = None  # One of them may become its first process.
+    early_daemons: EarlyDaemons | None = None  # One of them may become its first process.
     child: Child | None = None
     output: bytes = b""
     ready: Any = None  # The JSON line that the daemon prints when it is ready, once it has done so.
@@ -151,7 +151,7 @@ class DaemonSupervisor:
             [*self.program, *daemon.words, "--owned"],
             folder=self.folder,
             environment={**slurm_allocation.variables(), **(daemon.environment or {})},
-            standbys=daemon.standbys,
+            early_daemons=daemon.early_daemons,
             on_output=lambda data: self._on_output(daemon, data),
             on_stderr=lambda data: self._log.add(daemon.name, data),
             on_exit=lambda code: self._exited(daemon, code),

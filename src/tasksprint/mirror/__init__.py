@@ -11,7 +11,7 @@ which are loaded by name. Each subpackage implements one idea, for both the scri
 
 - `copies` sends the script's globals.
 - `modules` compares the user's modules with the script's, and sets what differs.
-- `imports` repeats the script's imports in their order, guards the files meanwhile, and compares libraries.
+- `imports` repeats the script's imports in their order, protects the files meanwhile, and compares libraries.
 - `script_import` imports the script in a worker, for what cannot be copied.
 - `connections` compares the settings of connections to databases, for `modules` and `script_import`.
 - `reading` reads the script's code for all of these.
@@ -22,7 +22,7 @@ since the *snapshot*, which is part of the context. Both formats are stored with
 
 Each module's docstring states its limits. A change that is *not seen* does not reach the workers, and causes no error.
 
-An import raises instead of destroying a file (`imports.guarded_files`). In a copy of the script's directory, whatever
+An import raises instead of destroying a file (`imports.protected_files`). In a copy of the script's directory, whatever
 it still overwrites is restored (`trees.call_directory`). The mirror does not fork the script, because clusters, resumed
 Executors and `replay` need copies anyway.
 """

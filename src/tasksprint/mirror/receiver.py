@@ -58,7 +58,7 @@ class MirrorReceiver:
 
     def load_table(self, needed: Mapping[str, Any], offered: Mapping[str, Any] | None) -> None:
         self.main.offer(offered or {})
-        self.main.hashes.guard("")  # The imports of modules may hash texts.
+        self.main.hashes.restrict("")  # The imports of modules may hash texts.
         source = self.main.source()
         if source and self._is_new and (source.is_needed or self._mark.exists()):
             self._import_script(source)
@@ -79,7 +79,7 @@ class MirrorReceiver:
                 raise refusals.refusal(text)
             if type(value := vars(self.main.module).get(name)) is unsendable.Unsendable:
                 raise refusals.marked(UnpicklableType(f"{unsendable.message_of(value)}. {unsendable.REMEDY}"))
-        self.main.guard_hashes()
+        self.main.restrict_hashes()
         self.has_changes = bool(digest or source or self.main.hashed().names)
 
     def _import_script(self, source: Source) -> None:

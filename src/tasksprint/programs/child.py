@@ -32,10 +32,10 @@ from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.command_variables import without_values
 from tasksprint.programs.deadlines import Deadlines
+from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.programs.inherited import clean_environment, no_core_dumps
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox, exit_code, hidden_paths
-from tasksprint.programs.standby import Standbys
 from tasksprint.sdk import inheritance
 
 # The maximum number of bytes to read from a pipe at once. That is up to a thousand short replies, which take about 20
@@ -100,7 +100,7 @@ class ChildProcess:
         expendable: bool = False,
         needs_own_pid: bool = False,
         sandbox: Sandbox | None = None,
-        standbys: Standbys | None = None,
+        early_daemons: EarlyDaemons | None = None,
     ) -> None:
         """Start the program, or raise StartError. If `on_output` is None, its stdout is discarded.
 
@@ -126,7 +126,7 @@ class ChildProcess:
         self.trouble = ""
         self.memory_limit = 0  # The child's memory limit in bytes, or 0 for none.
         self._stdin = self._stdout = self._stderr = self._pidfd = -1
-        self._process = self._popen(command, folder, environment, standbys)
+        self._process = self._popen(command, folder, environment, early_daemons)
         self.pid = self._process.pid
         try:
             self._adopt(nice)
@@ -166,14 +166,14 @@ class ChildProcess:
         command: Sequence[str],
         folder: str | Path,
         environment: Mapping[str, str] | None,
-        standbys: Standbys | None,
+        early_daemons: EarlyDaemons | None,
     ) -> subprocess.Popen[bytes] | fork_server.ForkedProcess:
         command, variables = without_values(command, clean_environment(environment))
         argv = expanded(command)
         where = str(folder)
         if not os.path.isdir(where):
             raise StartError(f"cannot start {argv[0]!r}: its working directory {where} does not exist")
-        if standbys is not None and (taken := standbys.take(argv, where, variables)):
+        if early_daemons is not None and (taken := early_daemons.take(argv, where, variables)):
             return taken
         if self._sandbox is None and (forked := fork_server.fork(argv, where, variables)):
             return forked

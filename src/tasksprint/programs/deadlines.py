@@ -1,8 +1,8 @@
 """Deadlines for child processes that are enforced even while this process is suspended.
 
 A process that is suspended (by `kill -STOP` or a debugger) cannot kill its children, which keep running. Each deadline
-is therefore also sent to a separate helper process (`guard.py`). The helper uses the same clock, and kills each process
-group whose deadline has passed.
+is therefore also sent to a separate helper process (`watchdog.py`). The helper uses the same clock, and kills each
+process group whose deadline has passed.
 """
 
 import contextlib
@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tasksprint.programs.companion import Companion
+from tasksprint.programs.sidecar import Sidecar
 
 
 class Deadlines:
@@ -18,8 +18,8 @@ class Deadlines:
 
     def __init__(self) -> None:
         self._ends: dict[int, float] = {}  # The deadline of each process group.
-        guard = Path(__file__).with_name("guard.py")
-        self._guard = Companion([sys.executable, "-I", "-S", str(guard)], self._initial_lines)
+        watchdog = Path(__file__).with_name("watchdog.py")
+        self._watchdog = Sidecar([sys.executable, "-I", "-S", str(watchdog)], self._initial_lines)
 
     def set(self, pid: int, at_s: float | None) -> None:
         """Set the deadline of the process group `pid`, or remove it if `at_s` is None."""
@@ -29,15 +29,15 @@ class Deadlines:
             return
         # Ignore a failure to start the helper process, which is only needed while this process is suspended.
         with contextlib.suppress(OSError):
-            self._guard.send(_line(pid, at_s))
+            self._watchdog.send(_line(pid, at_s))
 
     def close(self) -> None:
         self._ends.clear()
-        self._guard.close()
+        self._watchdog.close()
 
     def _initial_lines(self) -> Iterator[str]:
         return (_line(pid, at_s) for pid, at_s in self._ends.items())
 
 
 def _line(pid: int, at_s: float | None) -> str:
-    return f"{pid} {at_s or 0}"  # A rounded time could let the guard kill a node that is not overdue yet.
+    return f"{pid} {at_s or 0}"  # A rounded time could let the watchdog kill a node that is not overdue yet.

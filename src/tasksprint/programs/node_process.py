@@ -285,7 +285,7 @@ class NodeProcess(UserProcess):
         """
         if self._child is not None:
             self._child.end_by(at_s)
-            # Read the clock after sending: the guard reads its input before each kill, so an earlier change is in time.
+            # Read the clock after sending. The watchdog reads before each kill, so an earlier change is in time.
             self._missed_deadline |= self._is_overdue()
             self._ends_s = at_s
 
@@ -293,7 +293,7 @@ class NodeProcess(UserProcess):
         return self._ends_s is not None and self._processes_time() >= self._ends_s
 
     def _processes_time(self) -> float:
-        """Return the time on the guard's clock. The event loop reads that clock only once in each iteration."""
+        """Return the time on the watchdog's clock. The event loop reads that clock only once in each iteration."""
         return time.monotonic() if isinstance(self._processes, SystemProcesses) else self._loop.time()
 
     @property

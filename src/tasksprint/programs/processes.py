@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, NotRequired, Protocol, TypedDict, Unpack
 
 from tasksprint.programs.child import ChildProcess
 from tasksprint.programs.deadlines import Deadlines
-from tasksprint.programs.memory_guard import MemoryGuard
+from tasksprint.programs.early_daemons import EarlyDaemons
+from tasksprint.programs.memory_watch import MemoryWatch
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.site_variables import passed_on
-from tasksprint.programs.standby import Standbys
 
 if TYPE_CHECKING:
     from tasksprint.programs.sandbox import Sandbox
@@ -87,7 +87,7 @@ class Start(TypedDict):
     nice: NotRequired[int]
     expendable: NotRequired[bool]  # Whether to kill the program, and not this process, when memory runs out.
     needs_own_pid: NotRequired[bool]  # Whether its process id must be unique on the machine, even in a sandbox.
-    standbys: NotRequired[Standbys | None]  # Processes that may run the command, instead of a new one.
+    early_daemons: NotRequired[EarlyDaemons | None]  # Processes that may run the command, instead of a new one.
 
 
 class Processes(Protocol):
@@ -106,14 +106,14 @@ class SystemProcesses:
     def __init__(self, sandbox: Sandbox | None = None) -> None:
         self._reaper, self._deadlines = Reaper(), Deadlines()
         self._sandbox = sandbox
-        self._memory_guard = MemoryGuard()
+        self._memory_watch = MemoryWatch()
         self._site_variables = passed_on()
 
     def start(self, command: Sequence[str], **how: Unpack[Start]) -> ChildProcess:
         how["environment"] = {**self._site_variables, **(how.get("environment") or {})}
         child = ChildProcess(command, reaper=self._reaper, deadlines=self._deadlines, sandbox=self._sandbox, **how)
         if how.get("expendable"):
-            self._memory_guard.add(child)
+            self._memory_watch.add(child)
         return child
 
     def remove_folder(self, folder: Path) -> None:
@@ -127,7 +127,7 @@ class SystemProcesses:
         """
         are_gone = self._reaper.close()
         self._deadlines.close()
-        self._memory_guard.close()
+        self._memory_watch.close()
         if self._sandbox is not None:
             self._sandbox.close()
         return are_gone

@@ -12,7 +12,7 @@ processes that write to them are dead.
 from collections.abc import Iterator
 from pathlib import Path
 
-from tasksprint.programs.companion import Companion
+from tasksprint.programs.sidecar import Sidecar
 
 _SCRIPT = r"""
 groups=" "
@@ -45,7 +45,7 @@ class Reaper:
     def __init__(self) -> None:
         self._groups: set[int] = set()
         self._folders: list[str] = []
-        self._shell = Companion(["/bin/sh", "-c", _SCRIPT, "tasksprint-keeper"], self._initial_lines)
+        self._shell = Sidecar(["/bin/sh", "-c", _SCRIPT, "tasksprint-keeper"], self._initial_lines)
 
     def add(self, pid: int) -> None:
         self._groups.add(pid)

@@ -18,10 +18,10 @@ These are the ways in which a machine can fail at each step of a call or task. T
 5. *The node loads the code and the arguments.* A module or the right Python is missing: "unfit" (`is_unfit`). The
    code cannot be unpacked: "disk". A file is damaged: it counts as lost, and every node that was given it is replaced
    (`client.data.integrity`).
-6. *The function runs.* The machine dies or is cut off: the task is reassigned. The client stalls, and the guard kills a
-   task with side effects: it runs again (`programs.node_process`). A write to the client's disk fails: "disk" for a
-   task (`of_task_error`, `of_failed_run`), and "unfit" for a call, so that the function's own exception is the outcome
-   if no other machine can run it. An error about any other path is the user's, and so are crashes and timeouts.
+6. *The function runs.* The machine dies or is cut off: the task is reassigned. The client stalls, and the watchdog
+   kills a task with side effects: it runs again (`programs.node_process`). A write to the client's disk fails: "disk"
+   for a task (`of_task_error`, `of_failed_run`), and "unfit" for a call, so that the function's own exception is the
+   outcome if no other machine can run it. An error about any other path is the user's, and so are crashes and timeouts.
 7. *The node saves a checkpoint, or the journal of a range.* The write fails: the call continues without that
    checkpoint, and the range stops after its current item. A damaged checkpoint or journal is not used.
 8. *The node writes the result, or an actor's state.* The write fails: "disk", and the task's directory is removed.

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from tasksprint.selftest.rare_events import EXPECTED
 from tasksprint.sim.counters import Counters
-from tasksprint.sim.lockstep.guest_process import ForkServer
+from tasksprint.sim.lockstep.puppet_process import ForkServer
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.runtime.fault_injector import Fault
 from tasksprint.sim.runtime.world import Violation, World
@@ -120,4 +120,4 @@ def run_seeds(
 
 def _cpu_s() -> float:
     """Return the CPU time of this process and of the real processes that its runs have used."""
-    return time.process_time() + ForkServer.guest_cpu_s
+    return time.process_time() + ForkServer.puppet_cpu_s

@@ -1,7 +1,7 @@
 """The submitter's side of the protocol: submit a job, follow it, fetch its outputs and acknowledge them.
 
 - `connection` sends requests to the current leader, with retries and failover.
-- `new_jobs` submits a job, `job_follower` follows it to its end, and `outputs` fetches its files from the clients.
+- `new_jobs` submits a job, `job_watch` follows it to its end, and `outputs` fetches its files from the clients.
 - `input_files` copies a job's input files to clients that cannot see them.
 - `caller_job` runs a job whose scheduler is this process, as the Executor needs.
 
@@ -15,12 +15,12 @@ upload data, the caller connects to a client, so it needs no reachable address (
 
 A named job's caller may be gone when a machine fails, so the cluster keeps its uploads and large results on two
 machines (`view.results.second_copies`). The end of the script waits until that holds for its uploads
-(`executor.runtime.handover`). The tasks that a killed script has sent to one client end with that client
+(`executor.runtime.departure`). The tasks that a killed script has sent to one client end with that client
 (`view.jobs.errands`).
 
 Data does not wait for the log. The caller sends an upload to a client at once, and its task names that client
 (`uploads`). A client sends a result of up to 256 KiB as soon as it exists, and the caller uses it once the log has
-accepted that attempt (`client.data.followers`). Whatever has not arrived in this way is fetched.
+accepted that attempt (`client.data.subscribers`). Whatever has not arrived in this way is fetched.
 
 A large upload goes through the result cache in *parts*, each with its digest as its key (`large_uploads`). So a later
 run of the same user sends only the parts that no client has kept, and an evicted part is just a lost result. A client

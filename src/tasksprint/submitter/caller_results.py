@@ -192,8 +192,8 @@ class CallerResults:
 
 # --- Results that clients send unasked ---
 #
-# `client.data.followers` is the clients' side. A result may belong to an attempt that the cluster never accepts, so the
-# oldest results are dropped at a limit. Whatever is missing here is fetched as usual.
+# `client.data.subscribers` is the clients' side. A result may belong to an attempt that the cluster never accepts, so
+# the oldest results are dropped at a limit. Whatever is missing here is fetched as usual.
 
 HELD_BYTES = 64 * MIB
 HELD_MAX = 4_096

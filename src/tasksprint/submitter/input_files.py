@@ -39,7 +39,7 @@ PACK_POLL_S = 0.1
 NO_COPIES_YET = "this client takes no tasks of the job until the input files have been copied to it"
 # A shell script that starts a node only if its client has the copies of the input files. $0 is the interpreter and $1
 # is the directory of the copies. The script verifies the copies before it first links them into the job's directory.
-GUARD = (
+COPIES_CHECK = (
     f'test -e {COPIES} || test ! -e "$1/{MANIFEST}" || "$0" -m tasksprint.apps.files.copies "$1" || exit 1; '
     f'test -e "$1" || {{ echo "{NO_COPIES_YET}" >&2; exit 1; }}; '
     f'touch -c "$1"; test -e {COPIES} || ln -s "$1" {COPIES} 2>/dev/null; shift; exec "$@"'
@@ -107,9 +107,9 @@ class SubmittedFiles:
             raise ClusterError(f"no client could take the job's files: {'; '.join(self._errors.values())}")
         self._tasks.append(asyncio.create_task(self._send_copies_to_new_clients()))
 
-    def guarded(self, node: Sequence[str]) -> list[str]:
+    def with_check(self, node: Sequence[str]) -> list[str]:
         """Wrap the node's command so that it starts only on a client that has copies of the input files."""
-        return ["sh", "-c", GUARD, "@python", f"{KEPT}/{self._name}", *node]
+        return ["sh", "-c", COPIES_CHECK, "@python", f"{KEPT}/{self._name}", *node]
 
     async def hand_over(self, job_id: str, *, wait: bool) -> None:
         """Let the cluster take over copying the input files to clients that join later.

@@ -43,7 +43,7 @@ MISMATCHES_MAX = 3 * limits.FETCH_TRIES
 MISMATCHES_KEPT = 10_000  # The number of pieces whose damaged transfers are counted.
 NOTHING = Piece(0, b"", True)
 
-_NO_PERMITS: Mapping[str, bytes] = {}
+_NO_WARRANTS: Mapping[str, bytes] = {}
 
 Request = wire.Fetch | wire.LogRequest
 
@@ -126,7 +126,7 @@ class Fetcher:
     """Fetches pieces from any number of suppliers, with retries and verification."""
 
     def __init__(
-        self, identity: Identity, *, shares_files: bool = False, permits: Mapping[str, bytes] = _NO_PERMITS
+        self, identity: Identity, *, shares_files: bool = False, warrants: Mapping[str, bytes] = _NO_WARRANTS
     ) -> None:
         """Create a fetcher.
 
@@ -134,9 +134,9 @@ class Fetcher:
             identity: The credentials for connecting to suppliers.
             shares_files: Whether a local supplier's files may be hard-linked. Set this only if fetched files are never
                 modified.
-            permits: The signatures to present to suppliers in a `wire.Permit`, by job id.
+            warrants: The signatures to present to suppliers in a `wire.Warrant`, by job id.
         """
-        self._identity, self._permits = identity, permits
+        self._identity, self._warrants = identity, warrants
         self._shares_files = shares_files
         self._suppliers: dict[str, SupplierConnection] = {}
         self._next = 0
@@ -297,8 +297,8 @@ class Fetcher:
         asked = [each.ask(seen) for each in wanted]
         fetches = [each for each in asked if isinstance(each, wire.Fetch)]
         for job_id in {} if supplier.is_inbound else {each.job_id: None for each in fetches}:
-            if job_id in self._permits:
-                link.send(wire.encode(wire.Permit(job_id, self._permits[job_id])))
+            if job_id in self._warrants:
+                link.send(wire.encode(wire.Warrant(job_id, self._warrants[job_id])))
         if len(fetches) > 1:
             link.send(wire.encode(wire.Fetches(fetches)))
         for each in asked:

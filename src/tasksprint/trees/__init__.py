@@ -4,7 +4,7 @@ A *blob* is some bytes, named by their digest. A *tree* gives each absolute path
 file. A *change* lists what one call has seen and what it has left at each path. All three travel in a *pack*.
 
     script                                                     worker
-    survey -> versions  --- the layers of a tree (packs) --->  site, private_copy, same_path, guard
+    survey -> versions  --- the layers of a tree (packs) --->  site, private_copy, same_path, sentry
     delivery            <---------- a change (a pack) -------  comparison -> verdict
 
 A change also has what its call may have missed on its machine (`misses`), which the script judges (`stays_behind`).
@@ -27,7 +27,7 @@ fencing, caching, quorums and recomputation cover files as they cover any input 
 - **Each worker has a copy of its own**, so whatever differs there after a call is that call's work. The worker packs
   it, and restores the copy (`call_directory`). A mount namespace gives the copy the script's path, and a large first
   layer is unpacked once and overlaid (`site`).
-- **The observer follows each call** (`guard`), because only the flags of `open` tell an append from a replacement. The
+- **The observer follows each call** (`sentry`), because only the flags of `open` tell an append from a replacement. The
   change also lists what the call has looked for in vain, or has left outside the copy (`misses`). Only the script can
   tell whether its machine has that (`stays_behind`). Workers do get checksums of the names of its programs, so that a
   call which lacks one can move to another machine.

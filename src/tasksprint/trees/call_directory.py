@@ -23,13 +23,13 @@ from tasksprint.observer.muting import unobserved
 from tasksprint.trees import comparison, databases, scripts_paths, watcher
 from tasksprint.trees.comparison import Comparison
 from tasksprint.trees.entries import ABSENT, APPEND, FILE, WRITE, Change, Edit, Miss, after, contents_of
-from tasksprint.trees.guard import Unavailable
 from tasksprint.trees.loans.borrowed_files import Script
 from tasksprint.trees.own_entries import OwnEntries
 from tasksprint.trees.packs import ENTRY_BYTES, Pack, PackWriter, Source
 from tasksprint.trees.private_copy import Tree, lstat
 from tasksprint.trees.repeated_import import RepeatedImport
 from tasksprint.trees.scope import Scope, is_below_any, is_in, parents
+from tasksprint.trees.sentry import Unavailable
 from tasksprint.trees.site import Site
 from tasksprint.trees.verdict import is_machines, verdict_on
 from tasksprint.trees.watcher import Events
@@ -58,13 +58,13 @@ class CallDirectory:
         self._open()
         kind = {"is_view": is_view, "is_seen": is_seen, "may_mount": may_mount, "may_borrow": may_borrow}
         self._site = site = Site(scope, parent, self._packs, kept, **kind)
-        self._script, self.loans, self.must_start_over = script, site.guard.loans, site.must_start_over
-        self._copy, self._tree, self.guard = site.copy, site.tree, site.guard
+        self._script, self.loans, self.must_start_over = script, site.sentry.loans, site.must_start_over
+        self._copy, self._tree, self.sentry = site.copy, site.tree, site.sentry
         self.mounted, self.local, self.room = site.mounted, site.local, site.room
         # What precedes the script's paths in this process, if the copy is not mounted.
         self.prefix = "" if site.local(scope.here) == scope.here else site.copy.prefix
         self._own = OwnEntries(site.folder, site.copy.prefix)
-        self.trail, self.guard.on_written = site.trail, site.trail.add_use
+        self.trail, self.sentry.on_written = site.trail, site.trail.add_use
         self._shown: object = None
         self._stale: set[str] = set()  # The paths that `show` has left alone, because they had changes.
         self._events: Events = {}
@@ -163,7 +163,7 @@ class CallDirectory:
             self.loans.offer(roots, task, self._compare().found if self._has_events() else ())
 
     def has_loans(self) -> bool:
-        self.guard.follow()
+        self.sentry.follow()
         return self.loans is not None and bool(self.loans.roots)
 
     def is_lent(self, path: str) -> bool:
@@ -187,11 +187,11 @@ class CallDirectory:
             yield
             return
         with unobserved():
-            before, notes = self._compare().found if self.is_touched() else {}, self.guard.notes()
-        self.is_importing, guard, repeated = True, self.guard, RepeatedImport()
-        excusing = guard.corrected(repeated.clear_caches) if is_mirrored else guard.forgiving(repeated.sets_variables)
+            before, notes = self._compare().found if self.is_touched() else {}, self.sentry.notes()
+        self.is_importing, sentry, repeated = True, self.sentry, RepeatedImport()
+        excusing = sentry.corrected(repeated.clear_caches) if is_mirrored else sentry.forgiving(repeated.sets_variables)
         try:
-            with guard.setting_up(), excusing:
+            with sentry.setting_up(), excusing:
                 yield
         finally:
             self.is_importing = False
@@ -201,11 +201,11 @@ class CallDirectory:
                 lost = {it for it in changed if it not in found or (found[it].how == WRITE and found[it].seen)}
                 for path in sorted(lost & before.keys()):
                     shown = self.scope.shown(path)
-                    self.guard.refuse_later(f"an import has overwritten {shown!r}: do that in a function instead")
+                    self.sentry.refuse_later(f"an import has overwritten {shown!r}: do that in a function instead")
                 if lost := lost - before.keys():
                     self._move(self._tree, dict.fromkeys(lost, 0), found.keys() - lost)
                     self._drain(found.keys() - lost)
-                    self.guard.forget(lost - notes.keys())
+                    self.sentry.forget(lost - notes.keys())
 
     def resume(self, packs: Sequence[Pack], own: Pack | None = None) -> None:
         """Make changes as if the running call had: those of its checkpoint, or of its nested calls.
@@ -225,10 +225,10 @@ class CallDirectory:
             self._copy.assume(old)
             self._drain(pending.keys() - edits.keys())
         others = (each for pack in packs if pack is not own for each in pack.changes)
-        self.guard.misses.adopted += [it for each in others for it in each.misses]
+        self.sentry.misses.adopted += [it for each in others for it in each.misses]
         for path, edit in edits.items():
             self._events[path] = watcher.MODIFY | (0 if edit.keeps_inode else watcher.REPLACED)
-            self.guard.note(self.local(path), comparison.notes_of(edit))
+            self.sentry.note(self.local(path), comparison.notes_of(edit))
 
     # --- After a call ---
 
@@ -237,8 +237,8 @@ class CallDirectory:
             return False
         with unobserved():
             found = self._compare()
-            misses = self.guard.misses.found()
-            return bool(found.found or self.guard.misused_among(found.misused) or self.guard.violation or misses)
+            misses = self.sentry.misses.found()
+            return bool(found.found or self.sentry.misused_among(found.misused) or self.sentry.violation or misses)
 
     def has_appended(self) -> bool:
         with unobserved():
@@ -265,10 +265,10 @@ class CallDirectory:
             if logged := databases.with_changed_log(found):
                 self._open()
             unchanged = databases.only_read(logged, found, self._copy, self._tree)
-            wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.guard, unchanged)
+            wanted, refusal, discarded = verdict_on(found, self.scope, self._copy, self.sentry, unchanged)
             if self.prefix and not refusal:
                 refusal = scripts_paths.refusal(found, wanted, self.prefix, self.scope)
-            misses = self.guard.misses.found()
+            misses = self.sentry.misses.found()
             misses = misses if has_times else [each for each in misses if _is_same_everywhere(each)]
             if not (wanted or refusal or misses or (discarded and not self._has_discarded)):
                 return
@@ -292,7 +292,7 @@ class CallDirectory:
     def undo(self) -> None:
         """Take back what the call has done. A file that it has left open stays, so that later writes are not lost."""
         if not self.is_touched():
-            return self.guard.reset()
+            return self.sentry.reset()
         with unobserved(), self._changing():
             found, tree, own = self._hold(), self._tree, self._own
             changed = (it for it in found.found.values() if it.seen or not is_machines(it.path, self.scope, self._copy))
@@ -306,7 +306,7 @@ class CallDirectory:
     def keep(self, step: int) -> None:
         """Keep the change that `write_change` has just packed, until a version has it."""
         if not self.is_touched():
-            return self.guard.reset()
+            return self.sentry.reset()
         with unobserved():
             found, now_ns, tree, copy = self._hold(), self._site.now_ns(), self._tree, self._copy
             entries = {self.scope.absolute(each.path): after(each.seen, each, now_ns) for each in self._edits}
@@ -328,8 +328,8 @@ class CallDirectory:
         Return False if the call has done more than that, so that `undo` is needed.
         """
         if (found := self._last) is None:  # All that there is has happened since.
-            return not self.guard.violation
-        if len(found.found) != len(self._edits) or found.misused or self.guard.violation:
+            return not self.sentry.violation
+        if len(found.found) != len(self._edits) or found.misused or self.sentry.violation:
             return False
         with unobserved():
             self._hold()
@@ -352,7 +352,7 @@ class CallDirectory:
     def _hold(self) -> Comparison:
         found = self._last or self._compare()
         if self._copy.lent:
-            self._written.update(self.guard.notes())
+            self._written.update(self.sentry.notes())
         if self._own.hold(found, self._tree):
             self._shown = None
         return found
@@ -376,7 +376,7 @@ class CallDirectory:
 
     def note_append(self, path: str) -> None:
         if self.inside(path):
-            self.guard.note(path, comparison.APPENDED)
+            self.sentry.note(path, comparison.APPENDED)
 
     def pin(self, opened: Iterable[str]) -> None:
         """Leave the paths that other programs have opened alone from now on. They could not follow a replacement."""
@@ -402,10 +402,10 @@ class CallDirectory:
         return self.loans is not None and bool(self.loans.roots)
 
     def _has_events(self) -> bool:
-        return bool(self._copy.watcher.has_events() or self._events or self.guard.has_notes or not self._is_complete)
+        return bool(self._copy.watcher.has_events() or self._events or self.sentry.has_notes or not self._is_complete)
 
     def _compare(self) -> Comparison:
-        self.guard.follow()  # The observer may have added entries.
+        self.sentry.follow()  # The observer may have added entries.
         self._is_complete &= self._copy.watcher.take(self._events)
         for path in (*self._own.held, *self._pinned):  # It may have changed while the worker discarded its own events.
             self._events.setdefault(path, 0)
@@ -413,7 +413,7 @@ class CallDirectory:
             self._events[path] |= comparison.MAPPED
         since_ns = None if self._is_complete else self._since_ns
         self._last, self._edits = None, []
-        return Comparison(self._copy, self._events, self.guard.notes(), since_ns)
+        return Comparison(self._copy, self._events, self.sentry.notes(), since_ns)
 
     def _drain(self, pending: Iterable[str]) -> None:
         """Discard the events that the worker itself has caused."""
@@ -422,7 +422,7 @@ class CallDirectory:
 
     def _settle(self) -> None:
         self._drain(())
-        self.guard.reset()
+        self.sentry.reset()
         self.trail.forget_uses()
         if self._copy.lent_roots:
             self.trail.add_loan(map(os.fsencode, self._copy.lent_roots), {})

@@ -1,4 +1,4 @@
-"""Finds out what a call has done to its copy, from the events of a watcher and the notes of the guard."""
+"""Finds out what a call has done to its copy, from the events of a watcher and the notes of the sentry."""
 
 import fcntl
 import os

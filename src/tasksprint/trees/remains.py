@@ -100,7 +100,7 @@ class Trail:
             self.begin(running)
 
     def add_use(self, path: str, use: int) -> None:
-        """Record a note of the guard about a path of the tree. The observer's process may call this too."""
+        """Record a note of the sentry about a path of the tree. The observer's process may call this too."""
         with suppress(OSError):
             self._append("uses", (os.fsencode(path), use))
 

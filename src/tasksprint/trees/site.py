@@ -13,16 +13,16 @@ from tasksprint.observer.bypass import unseen
 from tasksprint.trees import remains
 from tasksprint.trees.comparison import Comparison
 from tasksprint.trees.entries import DIRECTORY
-from tasksprint.trees.guard import Guard
-from tasksprint.trees.loans.account import Account
 from tasksprint.trees.loans.borrowed_files import Script
 from tasksprint.trees.loans.borrower import Borrower
 from tasksprint.trees.loans.cache import Cache
+from tasksprint.trees.loans.ledger import Ledger
 from tasksprint.trees.loans.messages import Loan
 from tasksprint.trees.packs import Pack
 from tasksprint.trees.private_copy import PrivateCopy, Tree, locked, remove
 from tasksprint.trees.same_path import Namespace, has_entries, is_same
 from tasksprint.trees.scope import Scope, is_below, is_below_any, outermost, parents
+from tasksprint.trees.sentry import Sentry
 
 # From this size or number of entries on, a machine unpacks the first layer once, and its workers overlay that.
 OVERLAY_BYTES, OVERLAY_ENTRIES = 16 * MIB, 2_000
@@ -31,7 +31,7 @@ OWN_ROOT = "own-root"  # Once this file exists, a machine's new workers get a ro
 
 
 class Site:
-    """A copy with its guard. `mounted` are the script's paths that lead into it."""
+    """A copy with its sentry. `mounted` are the script's paths that lead into it."""
 
     def __init__(
         self,
@@ -72,22 +72,22 @@ class Site:
         kept = [*self.own, tempfile.gettempdir()]
         if space is not None:
             self._mount(space, [*kept, os.path.expanduser("~")], may_borrow=may_borrow)
-        self.guard = Guard(scope, self.copy, self.mounted, is_overlay=bool(merged))
-        self.guard.exempt = [each for each in kept if each not in scope.roots and is_below_any(each, scope.roots)]
+        self.sentry = Sentry(scope, self.copy, self.mounted, is_overlay=bool(merged))
+        self.sentry.exempt = [each for each in kept if each not in scope.roots and is_below_any(each, scope.roots)]
         if not is_seen:
             self._block()
         if may_borrow:
             cache = Cache(f"{parent}/borrowed", self.copy.prefix, f"{self.folder}/overlay/upper" if merged else "")
-            self.guard.loans = Account(scope, self.copy, cache, may_mount=space is not None)
+            self.sentry.loans = Ledger(scope, self.copy, cache, may_mount=space is not None)
 
     def observe(self, own: Sequence[str], script: Script | None, *, is_view: bool) -> None:
         """Start the observer, which leaves out these directories too. Raises its Unavailable."""
         before_using = None
-        if (loans := self.guard.loans) is not None and script is not None:
+        if (loans := self.sentry.loans) is not None and script is not None:
             borrower = Borrower(self._scope, self.copy, self._space, loans.board, loans.cache, script)
             borrower.on_loan, before_using = self._record, borrower.before_using
         try:
-            self.guard.observe([*self.own, *own], before_using, is_view=is_view)
+            self.sentry.observe([*self.own, *own], before_using, is_view=is_view)
         finally:
             if self._space is not None:
                 self._space.drop_privileges()
@@ -173,11 +173,11 @@ class Site:
             space.drop_privileges()
 
     def _block(self) -> None:
-        """Have the guard refuse the script's paths that lead nowhere, or to other files."""
-        scope, guard = self._scope, self.guard
-        guard.unwritable = [each for each in reversed(scope.roots) if not is_below_any(each, self.mounted)]
+        """Have the sentry refuse the script's paths that lead nowhere, or to other files."""
+        scope, sentry = self._scope, self.sentry
+        sentry.unwritable = [each for each in reversed(scope.roots) if not is_below_any(each, self.mounted)]
         own = [each for each in scope.tops if each not in scope.sent and has_entries(each)]
-        guard.unreadable = [each for each in guard.unwritable if each not in own]
+        sentry.unreadable = [each for each in sentry.unwritable if each not in own]
 
 
 def _vacant(parent: str) -> tuple[str, int]:

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from tasksprint.trees.comparison import Comparison, Difference
 from tasksprint.trees.entries import DIRECTORY, METADATA
-from tasksprint.trees.guard import Guard
 from tasksprint.trees.private_copy import PrivateCopy
 from tasksprint.trees.scope import Scope, is_below_any, parent_of, parents
+from tasksprint.trees.sentry import Sentry
 
 NOT_WRITABLE = "{!r} has been changed during the call, but is not in outputs=: add it, or write elsewhere"
 OUTSIDE = "the call has written {!r}, outside the script's directory: name it or its directory in outputs=[...]"
@@ -21,11 +21,13 @@ class Verdict(NamedTuple):
     discarded: str  # The first new file outside the outputs.
 
 
-def verdict_on(found: Comparison, scope: Scope, copy: PrivateCopy, guard: Guard, unchanged: Container[str]) -> Verdict:
+def verdict_on(
+    found: Comparison, scope: Scope, copy: PrivateCopy, sentry: Sentry, unchanged: Container[str]
+) -> Verdict:
     """The differences at the paths in `unchanged` do not count."""
     wanted, discarded = [], ""
-    misused = guard.misused_among(found.misused)
-    refusal = guard.violation or (guard.why_unsent(misused[0]) if misused else "")
+    misused = sentry.misused_among(found.misused)
+    refusal = sentry.violation or (sentry.why_unsent(misused[0]) if misused else "")
     for each in sorted(it for it in found.found.values() if it.path not in unchanged):
         name = scope.shown(each.path)
         if copy.is_writable(each.path):

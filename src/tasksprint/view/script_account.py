@@ -49,7 +49,7 @@ class CallCounts(Struct, frozen=True):
     # For each function, the calls that never ran: they were cancelled, or their `map` was abandoned.
     cancelled: Annotated[dict[Text, Count], Meta(max_length=CALL_STAGES_MAX)] = {}
     failures: Count = 0  # The length of a complete list of `FailedCall`s, in which a chunk is one call.
-    # The actors that have been called in about the last second. The cluster does not hear of leased calls.
+    # The actors that have been called in about the last second. The cluster does not hear of direct calls.
     busy_actors: Annotated[list[Count], Meta(max_length=BUSY_ACTORS_MAX)] = []
     ended_by: Text = ""  # The class of the exception that has ended the script or its `with` block.
     skipped: Count = 0  # How many of the calls that are done `resume=` has skipped,

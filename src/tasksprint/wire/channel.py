@@ -7,8 +7,8 @@ The script opens it with `Follow`. The client then pushes whatever the job's cal
 - Their reports, which the client may drop (`wire.call_reports`).
 - Their letters (`wire.letters`).
 
-The script also sends calls (`wire.ranges`, `wire.leases`) and answers to letters. Those are lost if the connection
-breaks.
+The script also sends calls (`wire.ranges`, `wire.direct_calls`) and answers to letters. Those are lost if the
+connection breaks.
 """
 
 from tasksprint.limits import UNACKNOWLEDGED_BYTES

@@ -176,17 +176,17 @@ def client_id(key: bytes) -> str:
 
 
 @lru_cache(4_096)
-def permit(secret: bytes, job_id: str, key: bytes) -> bytes:
-    """Return a signed permit for the client with this key to fetch the job's results from other clients."""
-    return Holder(secret).sign(_permit_message(job_id, key))
+def warrant(secret: bytes, job_id: str, key: bytes) -> bytes:
+    """Return a signed warrant for the client with this key to fetch the job's results from other clients."""
+    return Holder(secret).sign(_warrant_message(job_id, key))
 
 
 @lru_cache(4_096)
-def is_permit(signature: bytes, job_id: str, key: bytes, cluster_key: bytes) -> bool:
-    return is_signed(cluster_key, signature, _permit_message(job_id, key))
+def is_warrant(signature: bytes, job_id: str, key: bytes, cluster_key: bytes) -> bool:
+    return is_signed(cluster_key, signature, _warrant_message(job_id, key))
 
 
-def _permit_message(job_id: str, key: bytes) -> bytes:
+def _warrant_message(job_id: str, key: bytes) -> bytes:
     return b"tasksprint permit" + hashlib.sha256(key).digest() + job_id.encode()
 
 

@@ -53,15 +53,15 @@ class Fetches(WireMessage, tag="fetches", frozen=True, gc=False):
     fetches: Annotated[list[Fetch], Meta(max_length=FETCHES_MAX)]
 
 
-class Permit(WireMessage, tag="permit", frozen=True, gc=False):
+class Warrant(WireMessage, tag="permit", frozen=True, gc=False):
     """A coordinator's signed permission for a client to fetch a job's results.
 
     A client that joined with a token sends this message before its first fetch, to the process from which it fetches.
-    Clients that hold the cluster's secret need no permit.
+    Clients that hold the cluster's secret need no warrant.
     """
 
     job_id: Text
-    signature: bytes  # The coordinator's signature, which `wire.credentials.permit` computes.
+    signature: bytes  # The coordinator's signature, which `wire.credentials.warrant` computes.
 
 
 class StopFetch(WireMessage, tag="stop_fetch", frozen=True, gc=False):

@@ -20,6 +20,8 @@ from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import queries
 from tasksprint.wire.channel import Follow as Follow
 from tasksprint.wire.channel import Marked, Pushed, Reported
+from tasksprint.wire.direct_calls import DirectCall as DirectCall
+from tasksprint.wire.direct_calls import DirectReply
 from tasksprint.wire.fetch_messages import Announcement as Announcement
 from tasksprint.wire.fetch_messages import ExchangeLetters as ExchangeLetters
 from tasksprint.wire.fetch_messages import Fetch as Fetch
@@ -29,7 +31,6 @@ from tasksprint.wire.fetch_messages import Gone as Gone
 from tasksprint.wire.fetch_messages import LogKind as LogKind
 from tasksprint.wire.fetch_messages import LogRequest as LogRequest
 from tasksprint.wire.fetch_messages import Offer as Offer
-from tasksprint.wire.fetch_messages import Permit as Permit
 from tasksprint.wire.fetch_messages import PieceBatch as PieceBatch
 from tasksprint.wire.fetch_messages import PieceChunk as PieceChunk
 from tasksprint.wire.fetch_messages import PieceData as PieceData
@@ -38,8 +39,7 @@ from tasksprint.wire.fetch_messages import Pong as Pong
 from tasksprint.wire.fetch_messages import ShareFiles as ShareFiles
 from tasksprint.wire.fetch_messages import StopFetch as StopFetch
 from tasksprint.wire.fetch_messages import TakeOutput as TakeOutput
-from tasksprint.wire.leases import LeasedCall as LeasedCall
-from tasksprint.wire.leases import LeaseReply
+from tasksprint.wire.fetch_messages import Warrant as Warrant
 from tasksprint.wire.letters import Posted
 from tasksprint.wire.letters import WriteMail as WriteMail
 from tasksprint.wire.membership import Admitted as Admitted
@@ -578,15 +578,15 @@ FromCoordinator = (
     | CallsOver
     | Coordinators
     | Admitted
-    | Permit
+    | Warrant
     | CallBack
 )
-ToChannel = Follow | RangeCalls | EndRange | LeasedCall | WriteMail
-FromChannel = Pushed | Reported | Marked | Posted | LeaseReply | Pong
+ToChannel = Follow | RangeCalls | EndRange | DirectCall | WriteMail
+FromChannel = Pushed | Reported | Marked | Posted | DirectReply | Pong
 FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong | Announcement
 # The messages that a client which serves results may receive. They include replies, because after an Offer that client
 # fetches over the same connection.
-ToSupplier = Fetch | Fetches | StopFetch | ShareFiles | LogRequest | Ping | Offer | Permit | FromSupplier | ToChannel
+ToSupplier = Fetch | Fetches | StopFetch | ShareFiles | LogRequest | Ping | Offer | Warrant | FromSupplier | ToChannel
 ToCaller = Fetch | StopFetch | Ping
 
 encode = msgspec.msgpack.Encoder().encode

@@ -91,8 +91,8 @@ class ScriptDirectory:
         if request is not None and not self.is_in_place:
             self.copy = self._new_copy(request)
             self._last_change = _last_change_of(self.copy, work.job_folder)
-            if self.copy.guard.unreadable:
-                unpickling.observers.append(self._observer(self.copy.guard.unreadable))
+            if self.copy.sentry.unreadable:
+                unpickling.observers.append(self._observer(self.copy.sentry.unreadable))
         with suppress(OSError):  # The directory may have been deleted before a named Executor was resumed.
             os.chdir(self.local(scope.here))
         self._entered = os.stat(".") if self.is_in_place and scope.is_stored else None
@@ -222,9 +222,9 @@ class ScriptDirectory:
     def check_globals(self, values: Mapping[str, Any]) -> None:
         """Look at the globals that later calls can reach."""
         if self.copy is not None:
-            self.copy.guard.misses.globals = list(values.values())
-        if self.copy is not None and self.copy.guard.unreadable:
-            find = partial(self.copy.guard.unusable_in, may_be_absolute=True, may_be_relative=False)
+            self.copy.sentry.misses.globals = list(values.values())
+        if self.copy is not None and self.copy.sentry.unreadable:
+            find = partial(self.copy.sentry.unusable_in, may_be_absolute=True, may_be_relative=False)
             self._of_globals = found = find(list(values.values()))
             for name in (name for name, each in values.items() if found and find([each]) == found):
                 self._of_globals = found and (found[0], f"the global {name} has an absolute path, and {found[1]}")
@@ -254,32 +254,32 @@ class ScriptDirectory:
         """Return a path among a call's function, arguments and globals that it could not use, with the reason."""
         if self.copy is None:
             return None
-        self.copy.guard.misses.arguments = values
-        return self._of_globals or self.copy.guard.unusable_in(values, may_be_absolute=self._has_path)
+        self.copy.sentry.misses.arguments = values
+        return self._of_globals or self.copy.sentry.unusable_in(values, may_be_absolute=self._has_path)
 
-    def guard(self) -> None:
+    def start_sentry(self) -> None:
         """Follow the user's code from now on, which may be an import or the initializer."""
         if self.copy is not None and not self.is_in_place:
-            self.copy.guard.resume()
+            self.copy.sentry.resume()
 
     def loading(self) -> AbstractContextManager[None]:
         """Return the context in which libraries may miss hidden files, because the script has imported them too."""
-        return nullcontext() if self.copy is None else self.copy.guard.forgiving()
+        return nullcontext() if self.copy is None else self.copy.sentry.forgiving()
 
     def initializing(self) -> AbstractContextManager[None]:
         if self._last_change is not None:
             self._last_change.before_call()
-        return nullcontext() if self.copy is None else self.copy.guard.setting_up()
+        return nullcontext() if self.copy is None else self.copy.sentry.setting_up()
 
     def on_end(self, value: object = None) -> None:
         """Take the result of a call. Raises Unfit if it has tried to start one of the script's programs in vain."""
         self.withdraw()
-        if self.copy is None or not self.copy.guard.has_notes:
+        if self.copy is None or not self.copy.sentry.has_notes:
             return
         from tasksprint.trees import misses, stays_behind
 
-        self.copy.guard.misses.result = value
-        for name in self.copy.guard.misses.programs():
+        self.copy.sentry.misses.result = value
+        for name in self.copy.sentry.misses.programs():
             if misses.is_among(name, self.programs):
                 raise Unfit(stays_behind.lacks_program(os.uname().nodename, name))
 
@@ -303,7 +303,7 @@ class ScriptDirectory:
         if self._last_change is not None:
             self._last_change.before_call()
         self.begin_trail()
-        copy.guard.resume()
+        copy.sentry.resume()
 
     def begin_trail(self) -> None:
         """Have the task's change recovered if the process dies from now on."""
@@ -390,7 +390,7 @@ class ScriptDirectory:
         if (copy := self.copy) is None:
             return
         if not has_more:
-            copy.guard.pause()
+            copy.sentry.pause()
         is_packed, self._is_packed, self._last_task = self._is_packed, False, self._work.task
         has_ended, self._has_ended = self._has_ended and not is_packed, has_more
         is_touched = not has_ended and copy.is_touched()
@@ -401,7 +401,7 @@ class ScriptDirectory:
                 self._lingers = is_packed and is_needed and copy.linger()
                 if not self._lingers:
                     copy.undo()
-        copy.guard.reset()
+        copy.sentry.reset()
         if copy.loans is not None:
             copy.loans.end_offer()
         if not has_more:

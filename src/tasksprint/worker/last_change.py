@@ -37,7 +37,7 @@ class LastChange:
         self._handlers: int | None = None  # The number of exit handlers that imports have registered.
         self._forks = left_programs.fork_mark()  # As it was when no program was running.
         self._is_busy = self._was_busy = False  # Whether a thread or a program has outlasted this call, and any.
-        copy.guard.misses.may_be_searching = self._programs
+        copy.sentry.misses.may_be_searching = self._programs
 
     def before_call(self) -> None:
         """Prepare for a call or the initializer."""
@@ -74,9 +74,9 @@ class LastChange:
                 if each.appends:
                     copy.note_append(each.path)
             was_busy = self._was_busy or _has_threads() or bool(self._programs())
-            copy.guard.resume()
+            copy.sentry.resume()
             yield
-            copy.guard.pause()
+            copy.sentry.pause()
             try:
                 error.text = self._wait_for_programs(host)
                 if was_busy:

@@ -33,7 +33,7 @@ from tasksprint.worker.letters import sending
 
 GROUP_S = 0.05  # Short nested calls are grouped into tasks that each take about this many seconds.
 GROUPS_MAX = 1_000
-HANDOVER_S = 0.05  # About what it costs to move calls to the cluster, where a new process may have to start.
+OFFLOAD_S = 0.05  # About what it costs to move calls to the cluster, where a new process may have to start.
 ARGUMENTS_BYTES = 64 << 20  # If the pickled calls and this call's files are larger, the calls run in this process.
 NO_CHECKPOINTS = "a nested call may share a task with other calls; save its result in the outer call's checkpoint"
 WRITEABLE = SimpleNamespace(writeable=True)
@@ -53,7 +53,7 @@ class NestedCall(NamedTuple):
     workers: int = 0  # The `max_workers` of its Executor, or 0.
 
 
-class Handover(NamedTuple):
+class Offload(NamedTuple):
     """The contents of the letter with which nested calls move to the cluster."""
 
     groups: list[bytes]  # The arguments of `run_group` for each task.
@@ -140,19 +140,19 @@ class NestedCalls:
             return False
         if threading.current_thread() is not threading.main_thread():
             return False
-        return count <= 4 * current.spreads if mean_s is None else count * mean_s / 2 > HANDOVER_S
+        return count <= 4 * current.spreads if mean_s is None else count * mean_s / 2 > OFFLOAD_S
 
     def _hand_over(self, awaited: NestedCall) -> None:
         """Run the pending calls of one Executor on the cluster, if the client lets this process wait for them."""
         with current.task.waiting() as may_wait:
             if not may_wait:
-                self._ask_s = time.monotonic() + HANDOVER_S
+                self._ask_s = time.monotonic() + OFFLOAD_S
                 return
             parts = _grouped([it for it in self._pending.values() if it.workers == awaited.workers], _name(awaited))
-            if (handover := self._packed(parts, awaited.workers)) is None:
+            if (offload := self._packed(parts, awaited.workers)) is None:
                 self._stays = True
                 return
-            answers = pickle.loads(sending.ask(sending.NESTED, pickle.dumps(tuple(handover))))
+            answers = pickle.loads(sending.ask(sending.NESTED, pickle.dumps(tuple(offload))))
         ran = [(part, Ran(*answer)) for part, answer in zip(parts, answers, strict=True) if answer is not None]
         self._stays = len(ran) < len(parts)
         for part, (outcomes, took_s, _, calls_actors, uses) in ran:
@@ -164,9 +164,9 @@ class NestedCalls:
                 sending.current_run()
             if uses:
                 current.recorder.adopt(uses)
-        running.add_changes(handover.files, [each.files for _, each in ran if each.files])
+        running.add_changes(offload.files, [each.files for _, each in ran if each.files])
 
-    def _packed(self, parts: list[list[NestedCall]], workers: int) -> Handover | None:
+    def _packed(self, parts: list[list[NestedCall]], workers: int) -> Offload | None:
         """Return None if the calls are too large, or if a function or an argument cannot be pickled."""
         if (files := running.changes(ARGUMENTS_BYTES)) is None:
             return None
@@ -178,7 +178,7 @@ class NestedCalls:
                     return None
         except Exception:
             return None
-        return Handover(groups, workers, files)
+        return Offload(groups, workers, files)
 
 
 def current_calls() -> NestedCalls:

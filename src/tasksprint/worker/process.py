@@ -173,7 +173,7 @@ class Worker:
     def _show_files(self, directory: ScriptDirectory) -> None:
         if not directory.suits(self.request) or directory.show(self.request):
             self.start_over()
-        directory.guard()
+        directory.start_sentry()
 
     def extend(self, blob: Blob, table: Blob) -> None:
         """Like `prepare`, but for an actor, whose object would be lost in a restart.
@@ -371,7 +371,7 @@ class Worker:
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in dict.fromkeys(folders) if folder not in rest)]
         if self.directory is not None:
-            self.directory.guard()
+            self.directory.start_sentry()
         with self._observed(), self._importing():
             self._state.apply(new.imports, _archive_part)
         if is_first and self._failure is None:

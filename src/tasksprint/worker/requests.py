@@ -53,7 +53,7 @@ class Batch(NamedTuple):
 class Lapsed(NamedTuple):
     """The task is a range that gets no calls, and only hands over its checkpoint."""
 
-    is_lease: bool  # Legacy: whether the script has release 0.7.
+    is_of_0_7: bool  # Legacy: whether the script has release 0.7.
 
 
 class Data(NamedTuple):

@@ -37,15 +37,15 @@ class UnsharedFiles:
         self._files: set[str] = set()  # The paths that the latest search has found.
         self._written = ""
         self._lacking: list[str] = []  # The script's paths of the packages, if they do not exist here.
-        self._unguarded: list[str] = []  # Those that the guard of the script's directory does not look for.
+        self._unchecked: list[str] = []  # Those that the sentry of the script's directory does not look for.
         self._names: re.Pattern[bytes] | None = None
         self._has_name = False  # Whether a pickle since the latest check may contain one of them.
         self._in_globals = self._in_modules = ""
         self._module_count = 0  # The number of imported modules when they were last searched.
 
     @unobserved()
-    def update(self, guarded: Sequence[str]) -> None:
-        """Follow a new context. `guarded` are the directories whose use the guard of a copy checks."""
+    def update(self, checked: Sequence[str]) -> None:
+        """Follow a new context. `checked` are the directories whose use the sentry of a copy checks."""
         if not (copies := self._code.unpacked_folders()).keys() <= self._copies.keys():
             from tasksprint.trees.watcher import Watcher
 
@@ -53,15 +53,15 @@ class UnsharedFiles:
             self._watcher = self._watcher or Watcher()
             self._search(self._watcher, has_new_folders=True)
         self._lacking = [it for it in self._code.paths.by_origin if os.path.isabs(it) and not os.path.exists(it)]
-        self._unguarded, self._module_count = [it for it in self._lacking if not is_below_any(it, guarded)], 0
-        if self._unguarded:
+        self._unchecked, self._module_count = [it for it in self._lacking if not is_below_any(it, checked)], 0
+        if self._unchecked:
             if self._names is None:
                 unpickling.observers.append(self._observe)
-            self._names = re.compile(b"|".join(re.escape(os.fsencode(os.path.basename(it))) for it in self._unguarded))
+            self._names = re.compile(b"|".join(re.escape(os.fsencode(os.path.basename(it))) for it in self._unchecked))
 
     def on_table(self, values: Sequence[Any], *, changes_modules: bool) -> None:
         """Look at the globals that later calls can reach."""
-        self._in_globals = _first_path(values, self._unguarded)
+        self._in_globals = _first_path(values, self._unchecked)
         self._module_count *= not changes_modules
 
     def check_paths(self, values: Sequence[Any] = ()) -> None:
@@ -70,10 +70,10 @@ class UnsharedFiles:
             return
         if self._module_count != len(sys.modules):
             self._module_count, self._in_modules = len(sys.modules), _first_path(self._module_globals(), self._lacking)
-        of_call, self._has_name = _first_path(values, self._unguarded) if self._has_name else "", False
+        of_call, self._has_name = _first_path(values, self._unchecked) if self._has_name else "", False
         if path := of_call or self._in_globals or self._in_modules:
             place = "a call" if of_call else "a global of the script" if self._in_globals else "one of your modules"
-            advice = REMEDY if is_below_any(path, self._unguarded) else "allow user namespaces there"
+            advice = REMEDY if is_below_any(path, self._unchecked) else "allow user namespaces there"
             raise refusal(
                 f"{place} holds the path {path!r}, but {os.uname().nodename} has that package under another path: use "
                 f"paths relative to the package, or {advice}"

@@ -57,8 +57,8 @@ def apply(assigned: Mapping[str, str | None] | int, unsent: bytes) -> None:
     wanted = {unsent[start : start + CHECKSUM_BYTES] for start in range(0, len(unsent), CHECKSUM_BYTES)}
     _refusals.unsent = wanted - set(map(checksum, os.environb))
     if _refusals.unsent:
-        _guard_lookups()
-        _guard_commands()
+        _check_lookups()
+        _check_commands()
 
 
 def check_return() -> None:
@@ -77,11 +77,11 @@ def is_tainted() -> bool:
     return _refusals.is_tainted
 
 
-def _guard_lookups() -> None:
+def _check_lookups() -> None:
     """Patch the class of `os.environ` and `os.environb`. All of its other methods that take a name use these two."""
     get, delete = _Environ.__getitem__, _Environ.__delitem__
 
-    def guarded_get(environment: Any, name: Any) -> Any:
+    def checked_get(environment: Any, name: Any) -> Any:
         try:
             return get(environment, name)
         except KeyError:
@@ -89,31 +89,31 @@ def _guard_lookups() -> None:
                 raise
         _refuse(os.fsdecode(name))
 
-    def guarded_delete(environment: Any, name: Any) -> None:
+    def checked_delete(environment: Any, name: Any) -> None:
         if (key := checksum(os.fsencode(name))) in _refusals.unsent:
             _refusals.unsent.remove(key)
             environment[name] = name
         delete(environment, name)
 
-    _Environ.__getitem__, _Environ.__delitem__ = guarded_get, guarded_delete
+    _Environ.__getitem__, _Environ.__delitem__ = checked_get, checked_delete
 
 
-def _guard_commands() -> None:
+def _check_commands() -> None:
     """Patch the two ways to start a program. An audit hook would slow down every call."""
     system, start = os.system, subprocess.Popen.__init__
 
     @wraps(system)
-    def guarded_system(command: Any) -> int:
+    def checked_system(command: Any) -> int:
         _check_command(command, is_line=True, environment=None)
         return system(command)
 
     @wraps(start)
-    def guarded_start(process: Any, args: Any, *others: Any, **options: Any) -> None:
+    def checked_start(process: Any, args: Any, *others: Any, **options: Any) -> None:
         _check_command(args, is_line=bool(options.get("shell")), environment=options.get("env"))
         start(process, args, *others, **options)
 
-    os.system = posix.system = guarded_system
-    subprocess.Popen.__init__ = guarded_start  # type: ignore[assignment, method-assign]
+    os.system = posix.system = checked_system
+    subprocess.Popen.__init__ = checked_start  # type: ignore[assignment, method-assign]
 
 
 def _check_command(command: Any, *, is_line: bool, environment: Mapping[Any, Any] | None) -> None:

@@ -6,7 +6,7 @@ from tests.client.harness import INFO, JOB, ClientHarness, assign, result, suppl
 from tasksprint.client.core import effects
 from tasksprint.view.client_changes import Assign, Cancel, GiveBack, JobEnded
 from tasksprint.view.operations import Failed, Returned
-from tasksprint.wire.leases import LeasedCall
+from tasksprint.wire.direct_calls import DirectCall
 
 
 def step(task: int, *needs: tuple[int, str], actor: int = 1, gpus: int = 0) -> Assign:
@@ -111,11 +111,11 @@ def test_a_node_that_cannot_start_fails_the_step_that_waits_for_it() -> None:
     assert failed is not None and failed.assign.task == 1
 
 
-def test_a_leased_call_is_admitted_once_and_only_until_the_next_step() -> None:
+def test_a_direct_call_is_admitted_once_and_only_until_the_next_step() -> None:
     harness = hosting(1)
 
     def admit(serial: int, after: int, actor: int = 1) -> int:
-        return harness.client.slots.admit_leased(JOB, LeasedCall("job", serial, after, "add", b"{}", 0, actor))
+        return harness.client.slots.admit_direct(JOB, DirectCall("job", serial, after, "add", b"{}", 0, actor))
 
     harness.view(step(5))
     (run,) = harness.run()
@@ -124,4 +124,4 @@ def test_a_leased_call_is_admitted_once_and_only_until_the_next_step() -> None:
     assert [admit(1, 4), admit(1, 5, actor=2), admit(1, 5), admit(1, 5), admit(2, 9)] == [0, 0, run.node, 0, run.node]
     harness.view(replace(step(6), memory=1_000))
     harness.finish(*harness.run(), result())
-    assert not admit(3, 9), "a leased call would lift the memory limit"
+    assert not admit(3, 9), "a direct call would lift the memory limit"

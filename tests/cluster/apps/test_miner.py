@@ -22,7 +22,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 from tasksprint.apps.miner.block import double_sha256, target_of
 from tasksprint.apps.miner.rpc import Credentials, Rpc, Unreachable
 from tasksprint.local.cluster import free_ports
-from tasksprint.submitter.job_follower import Outcome, follow
+from tasksprint.submitter.job_watch import Outcome, follow
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -8,7 +8,7 @@ import sys
 import psutil
 import pytest
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has standbys")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has early daemons")
 
 PRELUDE = """
 import ctypes, json, os, sys, psutil
@@ -21,7 +21,7 @@ def daemons():
 def children():
     return [each for each in psutil.Process().children() if "tasksprint-keeper" not in each.cmdline()]
 
-def are_standbys():
+def are_early_daemons():
     return {name: each.cmdline()[-1] == "" for name, each in daemons().items()}
 
 def adopts_orphans():
@@ -67,15 +67,15 @@ print(json.dumps(list(sys.modules)))
     assert not {"cryptography", "dask", "numpy", "sqlite3", "zipfile"} & set(imported)
 
 
-def test_the_standbys_become_daemons_that_are_restarted_like_others(run, tmp_path):
+def test_the_early_daemons_become_daemons_that_are_restarted_like_others(run, tmp_path):
     (tmp_path / "click.py").write_text("raise SystemExit('a daemon has imported a module of the user')")
     before, folders, after, adopts, result = run("""
 with Executor(1) as executor:
     executor.submit(int).result()
-    before, folders = are_standbys(), [os.path.exists(f"{each.cwd()}/cluster.json") for each in children()]
+    before, folders = are_early_daemons(), [os.path.exists(f"{each.cwd()}/cluster.json") for each in children()]
     daemons()["coordinator"].kill()
     result = executor.submit(abs, -3).result()
-    print(json.dumps([before, folders, are_standbys(), adopts_orphans(), result]))
+    print(json.dumps([before, folders, are_early_daemons(), adopts_orphans(), result]))
 """)
     assert (before, folders) == ({"client": True, "coordinator": True}, [True, True])
     assert (after, adopts, result) == ({"client": True, "coordinator": False}, 0, 3)
@@ -90,7 +90,7 @@ except ValueError:
 """) == [0, 0]
 
 
-def test_a_standby_with_outdated_variables_is_replaced(run):
+def test_an_early_daemon_with_outdated_variables_is_replaced(run):
     assert run("""
 class Changes:
     def find_spec(name, *_):
@@ -99,7 +99,7 @@ class Changes:
 
 sys.meta_path.insert(0, Changes)
 with Executor(1) as executor:
-    print(json.dumps([executor.submit(os.getenv, "GREETING").result(), are_standbys(), len(children())]))
+    print(json.dumps([executor.submit(os.getenv, "GREETING").result(), are_early_daemons(), len(children())]))
 """, GREETING="earlier") == ["later", {"client": False, "coordinator": False}, 2]  # fmt: skip
 
 
@@ -112,15 +112,15 @@ print(json.dumps([[each.pid for each in children()], children()[0].cwd()]))
     assert not any(map(psutil.pid_exists, daemons)) and not os.path.exists(folder)
 
 
-def test_the_command_run_uses_standbys_too(tmp_path):
+def test_the_command_run_uses_early_daemons_too(tmp_path):
     (tmp_path / "input").write_text("a\n")
     (tmp_path / "job.py").write_text("""import psutil
 
 def map(line):
     client = psutil.Process().parent()
     daemons = [each.cmdline() for each in client.parent().children() if "--owned" in each.cmdline()]
-    yield "standbys", sum(each[-1] == "" for each in daemons)
+    yield "early_daemons", sum(each[-1] == "" for each in daemons)
 """)
     command = [sys.executable, "-m", "tasksprint", "run", "mapreduce", "job.py", "input", "--output", "out"]
     subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
-    assert (tmp_path / "out/part-00000.txt").read_text() == "standbys\t2\n"
+    assert (tmp_path / "out/part-00000.txt").read_text() == "early_daemons\t2\n"

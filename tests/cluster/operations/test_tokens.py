@@ -82,8 +82,8 @@ def test_a_client_with_a_token_cannot_read_jobs_that_it_does_not_work_on(tmp_pat
                 refused = await mallory.request(coordinator, "submit", wire.WatchJob(1, job_id, 0))
                 assert "may not follow it" in refused.error
             fetch = wire.Fetch(1, job, output.task, output.attempt, output.key)
-            for permit in ([], [wire.Permit(job, b"x" * 64)]):
-                refused = await mallory.request(address, "fetch", *permit, fetch)
+            for warrant in ([], [wire.Warrant(job, b"x" * 64)]):
+                refused = await mallory.request(address, "fetch", *warrant, fetch)
                 assert isinstance(refused, wire.Gone)
                 assert "no coordinator has permitted mallory" in refused.reason
             for request in (wire.GetLog(1, job, 0), wire.TakeOutput(1, job, 0), wire.ExchangeLetters(1, job, (), True)):

@@ -8,7 +8,7 @@ from tasksprint.selftest.campaign import run_seed
 from tasksprint.selftest.executor_programs.generator import KINDS, NAMED, OUTPUTS
 from tasksprint.selftest.plant_registry import EXECUTOR
 from tasksprint.selftest.scenarios.executor_cluster import ExecutorCluster
-from tasksprint.sim.lockstep.guest_process import SERVER
+from tasksprint.sim.lockstep.puppet_process import SERVER
 
 
 @pytest.mark.slow
@@ -37,4 +37,4 @@ def test_a_bug_is_planted_in_the_script_and_its_failure_is_reproducible():
     assert (one.failure, one.trace_hash) == (other.failure, other.trace_hash)
     servers = [child for child in psutil.Process().children() if SERVER in child.cmdline()]
     assert servers
-    assert not [guest for server in servers for guest in server.children()], "a failed run must end its processes"
+    assert not [puppet for server in servers for puppet in server.children()], "a failed run must end its processes"

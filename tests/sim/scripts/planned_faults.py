@@ -88,7 +88,7 @@ class PlannedFaults(UserScriptCluster):
         def on_event(node, name):
             self._happened(name, node.process.machine)
 
-        self._prepare_guests(patch)  # Unlike in a user's simulation, the limit of client deaths holds.
+        self._prepare_puppets(patch)  # Unlike in a user's simulation, the limit of client deaths holds.
         patch.set(node_host, "_Node", type("Node", (node_host._Node,), {"_on_event": on_event}))
 
     def _await_ends(self):

@@ -5,7 +5,7 @@ import asyncio
 from tasksprint.api.jobs.lookup import job_status
 from tasksprint.limits import KEPT_AWAY_MS, KEPT_CHECK_MS
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import PROGRESS_MS
+from tasksprint.submitter.job_watch import PROGRESS_MS
 from tasksprint.wire import messages as wire
 
 

@@ -14,7 +14,7 @@ from tasksprint.api.jobs.results import download
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import Outcome, Watcher
+from tasksprint.submitter.job_watch import Outcome, Watcher
 from tasksprint.submitter.new_jobs import new_job_id, submit
 from tasksprint.view.jobs.fingerprint import fingerprint
 from tasksprint.wire import queries

@@ -18,7 +18,7 @@ from tasksprint.basics.credential_places import REPOSITORIES
 from tasksprint.basics.names import MARKER, plain
 from tasksprint.storage.publish import publish
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import Outcome, Watcher, follow
+from tasksprint.submitter.job_watch import Outcome, Watcher, follow
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.wire.messages import JobUpdate
 

@@ -45,7 +45,7 @@ def waits_for_script(job: Mapping[str, Any]) -> bool:
 
 
 def mark_busy_actors(actors: list[Row], jobs: list[Row]) -> None:
-    """The cluster does not hear of leased calls, so the scripts say which of their actors they are calling."""
+    """The cluster does not hear of direct calls, so the scripts say which of their actors they are calling."""
     busy = {(job["job"], actor) for job in jobs for actor in job.get("calls", {}).get("busy_actors", ())}
     for row in actors:
         if row["state"] == ActorState.IDLE and (row["job"], row["actor"]) in busy:

@@ -47,7 +47,7 @@ async def submitted(
     try:
         await files.settle()
         if files.copies:
-            job = _with_inputs_below(COPIES, job).with_spec(node=files.guarded(job.spec.node))
+            job = _with_inputs_below(COPIES, job).with_spec(node=files.with_check(job.spec.node))
         elif not files.same_times:
             job = _with_inputs_below("", job)
         await submit(connection, job_id, job.spec, job.program)

@@ -115,15 +115,15 @@ class Commands(Node):
     ) -> list[Any]:
         folder = copy.local(copy.scope.here)
         line = request.in_copy[folder != copy.scope.here] if request.in_copy else request.line
-        if (unusable := copy.guard.unusable_in([line], may_be_absolute=True, may_be_relative=False)) is not None:
-            copy.guard.refuse_later(unusable[1])
+        if (unusable := copy.sentry.unusable_in([line], may_be_absolute=True, may_be_relative=False)) is not None:
+            copy.sentry.refuse_later(unusable[1])
             return [0, 0, time.time(), 0.0, 0, 0]
-        copy.guard.misses.arguments = None, line
-        copy.guard.resume()
+        copy.sentry.misses.arguments = None, line
+        copy.sentry.resume()
         try:
             return run(request._replace(line=line), folder)
         finally:
-            copy.guard.pause()
+            copy.sentry.pause()
 
     def _change(self, index: int) -> str | File:
         assert self._directory is not None

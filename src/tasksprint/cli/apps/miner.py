@@ -18,7 +18,7 @@ from tasksprint.cli.jobs.run import cluster_options
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.shared_options import PathArgument
 from tasksprint.programs.temporary_files import temporary_parent
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 from tasksprint.submitter.new_jobs import new_job_id, submit
 
 GROUP_OR_OTHER_BITS = 0o077  # The permission bits for the group and for other users.

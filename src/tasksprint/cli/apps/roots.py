@@ -22,7 +22,7 @@ from tasksprint.cli.jobs.run import cluster_options, dashboard_option, run_job, 
 from tasksprint.cli.progress_display import ProgressDisplay
 from tasksprint.cli.shared_options import PathArgument, stacked
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 
 POLL_INTERVAL_S = 0.2
 FILE = PathArgument(dir_okay=False)

@@ -15,7 +15,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.join_options import interface_host, interface_option, join_option, ports_option
 from tasksprint.cli.shared_options import client_timeout_option
 from tasksprint.deploy import host as hosts
-from tasksprint.deploy import ssh_lease
+from tasksprint.deploy import keepalive
 from tasksprint.local.errors import LocalError
 
 
@@ -36,7 +36,9 @@ from tasksprint.local.errors import LocalError
 )
 @click.option("--autoscale", is_flag=True, help="Also run the autoscaler that `up slurm --max` has configured.")
 @click.option("--autoscaled", is_flag=True, help="Follow the cluster's autoscaler, and exit if it is gone for good.")
-@click.option("--lease", "lease_s", type=float, hidden=True, help="Exit unless --show runs in each such period.")
+@click.option(
+    "--keepalive", "keepalive_s", type=float, hidden=True, help="Exit unless --show runs in each such period."
+)
 @click.option("--detach", is_flag=True, help="Run in the background. Return and print a token when the host is ready.")
 @click.option("--show", is_flag=True, help="Start nothing, and print a token of the host that is running.")
 @click.option("--stop", is_flag=True, help="Stop the host that is running on this machine.")
@@ -50,7 +52,7 @@ def host(
     towards: str | None,
     autoscale: bool,
     autoscaled: bool,
-    lease_s: float | None,
+    keepalive_s: float | None,
     detach: bool,
     show: bool,
     stop: bool,
@@ -69,8 +71,8 @@ def host(
     if show:
         if not hosts.is_ready(folder):
             raise Failure(f"{folder.name} is not running, or is not ready yet")
-        if ssh_lease.is_leased(folder):
-            ssh_lease.renew_lease(folder)
+        if keepalive.is_required(folder):
+            keepalive.renew(folder)
         click.echo(json.dumps(hosts.wait_until_ready(folder)))
         return
     if detach and hosts.has_stopped_daemon(folder):
@@ -80,9 +82,9 @@ def host(
     if options.interface is not None:
         interface_host(options.interface)  # Fail now, because a host with a shared directory retries its daemons.
     until: hosts.Until | None = None
-    if lease_s:
-        ssh_lease.renew_lease(folder)
-        until = partial(_expire, folder, lease_s)
+    if keepalive_s:
+        keepalive.renew(folder)
+        until = partial(_expire, folder, keepalive_s)
     if autoscale or autoscaled:
         from tasksprint.deploy.slurm import allocation, autoscaler
 
@@ -93,7 +95,7 @@ def host(
             _run(folder, options, _detach(folder) if detach else ParentPipe(None), until)
             if autoscaled:
                 allocation.clean_up(cluster, folder)
-            if lease_s and not ssh_lease.is_leased(folder):
+            if keepalive_s and not keepalive.is_required(folder):
                 hosts.delete_folder(folder)
             return
     if not detach:
@@ -104,9 +106,9 @@ def host(
     click.echo(json.dumps(hosts.wait_until_ready(folder)))
 
 
-async def _expire(folder: Path, lease_s: float) -> None:
-    await ssh_lease.lease_expiry(folder, lease_s)
-    (folder / "lease").unlink(missing_ok=True)
+async def _expire(folder: Path, keepalive_s: float) -> None:
+    await keepalive.expiry(folder, keepalive_s)
+    (folder / "keepalive").unlink(missing_ok=True)
 
 
 def _address(towards: str | None) -> str | None:

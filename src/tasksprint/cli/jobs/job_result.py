@@ -19,7 +19,7 @@ from tasksprint.cli.terminal import for_stdout
 from tasksprint.data.inputs.unfinished import RECORD, SUCCESS
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 
 
 class OutputArgument(PathArgument):

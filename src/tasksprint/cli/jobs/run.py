@@ -30,9 +30,9 @@ from tasksprint.cli.setup.completion import files, jobs
 from tasksprint.cli.shared_options import PathArgument, client_timeout_option, stacked
 from tasksprint.data.inputs.stores import variables_for_nodes
 from tasksprint.local.cluster import LocalCluster
-from tasksprint.programs import standby
+from tasksprint.programs import early_daemons
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 
 # The arguments and options that `run` and `submit` share.
 job_options = stacked(
@@ -183,7 +183,7 @@ async def run_job(
             that it receives is set.
     """
     progress, began = display(), time.monotonic()
-    cluster = LocalCluster(**cluster_settings, standbys=standby.of_command, note=progress.note)
+    cluster = LocalCluster(**cluster_settings, early_daemons=early_daemons.of_command, note=progress.note)
     try:
         async with start_local(cluster) as connection:
             if dashboard:

@@ -26,7 +26,7 @@ from tasksprint.cli.progress_display import display
 from tasksprint.cli.shared_options import stacked
 from tasksprint.programs.temporary_files import temporary_parent
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.job_follower import Outcome
+from tasksprint.submitter.job_watch import Outcome
 
 # Add --priority and --name, the options of a job on a shared cluster.
 shared_options = stacked(

@@ -7,7 +7,7 @@ from tasksprint.client.connection.coordinator_dialer import CoordinatorDialer
 from tasksprint.client.connection.heartbeat_thread import HeartbeatThread
 from tasksprint.client.connection.members_seen import why_outdated
 from tasksprint.client.core import effects
-from tasksprint.client.data.permits import Permits
+from tasksprint.client.data.warrants import Warrants
 from tasksprint.client.data_dir import save_coordinators
 from tasksprint.client.program_cache import ProgramCache
 from tasksprint.client.runtime import Runtime
@@ -20,9 +20,15 @@ class CoordinatorConnection:
     """Passes a coordinator's messages to the core, or to the part that they are for. `end` makes the client exit."""
 
     def __init__(
-        self, runtime: Runtime, programs: ProgramCache, permits: Permits, server: Server, end: Callable[..., None]
+        self, runtime: Runtime, programs: ProgramCache, warrants: Warrants, server: Server, end: Callable[..., None]
     ) -> None:
-        self._runtime, self._programs, self._permits, self._server, self._end = runtime, programs, permits, server, end
+        self._runtime, self._programs, self._warrants, self._server, self._end = (
+            runtime,
+            programs,
+            warrants,
+            server,
+            end,
+        )
         self.dialer = CoordinatorDialer(runtime, programs, self._receive, end)
         # The code that starts the agent must also run `heartbeat_thread.watch` in a separate thread.
         self.heartbeat_thread = HeartbeatThread(runtime.identity)
@@ -45,8 +51,8 @@ class CoordinatorConnection:
                 continue
             if isinstance(message, wire.ProgramPart):
                 self._programs.part(message)
-            elif isinstance(message, wire.Permit):
-                self._permits.store(message)
+            elif isinstance(message, wire.Warrant):
+                self._warrants.store(message)
             elif isinstance(message, wire.CallBack):
                 runtime.spawn(call_back(self.dialer.address, message, runtime.identity, self._server))
             elif isinstance(message, wire.Coordinators):

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
-from tasksprint.wire.leases import LeasedCall
+from tasksprint.wire.direct_calls import DirectCall
 
 
 class HostedActor(Struct, eq=False):
@@ -21,7 +21,7 @@ class HostedActor(Struct, eq=False):
     steps: dict[AttemptId, AttemptRecord] = {}  # The live attempts, in any state.
     last_step: int = 0  # The highest task number that has been assigned.
     has_limits: bool = False  # Whether a step has had an option that the client enforces.
-    last_serial: int = 0  # That of the latest leased call.
+    last_serial: int = 0  # That of the latest direct call.
 
     def add(self, attempt: AttemptRecord) -> None:
         assign, self.steps[attempt.id] = attempt.assign, attempt
@@ -69,8 +69,8 @@ class HostedActors:
             self._actors[key] = HostedActor(*key)
         return self._actors[key]
 
-    def admit(self, job: int, request: LeasedCall) -> NodeRecord | None:
-        """Return the node for a leased call, or None if the actor is not idle here, or the request is outdated."""
+    def admit(self, job: int, request: DirectCall) -> NodeRecord | None:
+        """Return the node for a direct call, or None if the actor is not idle here, or the request is outdated."""
         actor = self._actors.get((job, request.actor))
         if actor is None or actor.steps or actor.has_limits:
             return None

@@ -30,7 +30,7 @@ from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptStat
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.view.client_changes import JobInfo
 from tasksprint.wire import ranges, worker_ends
-from tasksprint.wire.leases import STOP_PREFIX, LeasedCall
+from tasksprint.wire.direct_calls import STOP_PREFIX, DirectCall
 
 # Of this many nodes that are killed as they start, one counts as a failed start, in case the program exhausts memory.
 KILLED_STARTS = 4
@@ -109,8 +109,8 @@ class Slots:
         if actor.node is not None and call != name and call.isdecimal():
             self._effects.append(effects.CancelRun(actor.node.number, actor.job, int(call), 0, False))
 
-    def admit_leased(self, job: int, request: LeasedCall) -> int:
-        """Return the number of the node that may run an actor's leased call now, or 0."""
+    def admit_direct(self, job: int, request: DirectCall) -> int:
+        """Return the number of the node that may run an actor's direct call now, or 0."""
         node = self._actors.admit(job, request)
         return 0 if node is None else node.number
 

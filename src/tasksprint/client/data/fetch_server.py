@@ -12,13 +12,13 @@ from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.data import letter_server
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.channels import Channels
-from tasksprint.client.data.followers import Follower
+from tasksprint.client.data.direct_calls import ActorCall
 from tasksprint.client.data.integrity import IntegrityChecker
-from tasksprint.client.data.leases import ActorCall
 from tasksprint.client.data.output_store import KEPT, OutputStore
-from tasksprint.client.data.permits import PresentedPermits
 from tasksprint.client.data.ranges import Ranges
 from tasksprint.client.data.stores import Stores
+from tasksprint.client.data.subscribers import Subscriber
+from tasksprint.client.data.warrants import PresentedWarrants
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.nodes.table import NodeTable
 from tasksprint.client.runtime import Runtime
@@ -30,7 +30,7 @@ from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER
 from tasksprint.wire.results import Piece, Result, piece_digest
 
 TIMES = ("recent", "times")  # The values of `wire.GetLog.what` that request only task timings.
-CALLS = (wire.RangeCalls, wire.EndRange, wire.LeasedCall)
+CALLS = (wire.RangeCalls, wire.EndRange, wire.DirectCall)
 OF_SUBMITTERS = (wire.LogRequest, wire.Offer, wire.Follow, wire.WriteMail, *CALLS)
 
 
@@ -50,9 +50,9 @@ class FetchServer:
         self._runtime, self._stores, self._nodes, self._integrity = runtime, stores, nodes, integrity
         self._uploads, self._ranges, self._outputs = uploads, ranges, outputs
         self._outgoing: dict[int, Outgoing] = {}
-        # The permits (proofs that a client may read a job's results) that each peer presented, by connection number.
-        self._permits: dict[int, PresentedPermits] = {}
-        self._followers: dict[Link, Follower] = {}
+        # The warrants (proofs that a client may read a job's results) that each peer presented, by connection number.
+        self._warrants: dict[int, PresentedWarrants] = {}
+        self._subscribers: dict[Link, Subscriber] = {}
         self.channels = Channels(runtime, stores.logs, self._may_read)
         self._next_link = 0
         self.handlers = Handlers(
@@ -64,12 +64,12 @@ class FetchServer:
         self._next_link += 1
         link.data = self._next_link
         self._outgoing[self._next_link] = Outgoing(link)
-        self._permits[self._next_link] = PresentedPermits(link, self._runtime.identity.secret)
+        self._warrants[self._next_link] = PresentedWarrants(link, self._runtime.identity.secret)
 
     def _closed(self, link: Link, reason: str) -> None:
         self._outgoing.pop(link.data).close()
-        del self._permits[link.data]
-        self._followers.pop(link, None)
+        del self._warrants[link.data]
+        self._subscribers.pop(link, None)
         self.channels.closed(link)
         self._uploads.closed(link, reason)
         self._runtime.core.fetch_stopped(link.data, None)
@@ -91,14 +91,14 @@ class FetchServer:
             match message:
                 case wire.RangeCalls() | wire.EndRange():
                     self._ranges.requested(message)
-                case wire.LeasedCall():
+                case wire.DirectCall():
                     ActorCall(self._runtime, self._stores.logs, self._nodes, link, message).start()
                 case wire.Follow():
                     self.channels.followed(link, message)
                 case wire.WriteMail():
                     self.channels.write_mail(link, message)
-                case wire.Permit():
-                    self._permits[link.data].add(message)
+                case wire.Warrant():
+                    self._warrants[link.data].add(message)
                 case wire.Fetch(drops=True) if link.bearer.role != CLIENT:
                     self._drop(message)
                     self._send_log(link.data, message.request, b"")
@@ -141,7 +141,7 @@ class FetchServer:
         """Return whether a submitter, viewer or client may send this message.
 
         If it may not, this method sends a refusal or closes the connection. A submitter may access only its own jobs,
-        and a client only the jobs for which it has shown a permit from a coordinator.
+        and a client only the jobs for which it has shown a warrant from a coordinator.
         """
         if link.bearer.role == VIEWER:
             return self._is_allowed_for_viewer(link, message)
@@ -187,7 +187,7 @@ class FetchServer:
     def _refusal(self, link: Link, job_id: str) -> tuple[str, str] | None:
         """Return the kind and reason for a `wire.Gone` if the peer may not read this job, or None if it may."""
         if link.bearer.role == CLIENT:
-            shown = self._permits[link.data].covers(job_id)
+            shown = self._warrants[link.data].covers(job_id)
             return None if shown else ("unknown", f"no coordinator has permitted {link.sender} to read job {job_id}")
         owner = self.owner_of(job_id)
         if owner is None:  # This client may learn of the job with the next update from the coordinators.
@@ -233,17 +233,17 @@ class FetchServer:
         """Let the peer follow the job if it asks to. Return whether the piece has been sent to it unasked."""
         if fetch.announcements < 0:
             return False
-        if link not in self._followers:
-            self._followers[link] = Follower(fetch.job_id, fetch.key)
-        return self._followers[link].has_crossed(fetch)
+        if link not in self._subscribers:
+            self._subscribers[link] = Subscriber(fetch.job_id, fetch.key)
+        return self._subscribers[link].has_crossed(fetch)
 
     def made(self, attempt: AttemptRecord, result: Result) -> None:
         """Send a new result to the caller that follows its job."""
         core = self._runtime.core
-        for link, follower in list(self._followers.items()):
-            if link.paused or core.numbers.get(follower.job_id) != attempt.assign.job:
+        for link, subscriber in list(self._subscribers.items()):
+            if link.paused or core.numbers.get(subscriber.job_id) != attempt.assign.job:
                 continue
-            if core.results.has(*attempt.id) and (message := follower.announce(attempt.assign, result)):
+            if core.results.has(*attempt.id) and (message := subscriber.announce(attempt.assign, result)):
                 link.send(wire.encode(message))
                 piece = result.pieces[message.key]
                 self._serve(effects.Serve(link.data, message.request, attempt.id, result.digest, piece), [])

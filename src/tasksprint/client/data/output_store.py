@@ -15,14 +15,14 @@ from pathlib import Path
 from tasksprint.basics import codec
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
-from tasksprint.client.data.permits import Permits
+from tasksprint.client.data.warrants import Warrants
 from tasksprint.client.runtime import Runtime
 from tasksprint.storage.remover import Remover
 from tasksprint.storage.retained_outputs import RetainedFile, RetainedOutputStore
 from tasksprint.storage.unreadable import set_aside
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import Outcome, follow
+from tasksprint.submitter.job_watch import Outcome, follow
 from tasksprint.submitter.outputs import CannotWrite
 from tasksprint.transfer.fetch import Fetcher, FetchFailed
 from tasksprint.wire import messages as wire
@@ -41,8 +41,8 @@ KEPT = codec.digest(b"kept")
 class OutputStore:
     """The retained outputs on this client's disk."""
 
-    def __init__(self, runtime: Runtime, permits: Permits, folder: Path, remover: Remover) -> None:
-        self._runtime, self._permits = runtime, permits
+    def __init__(self, runtime: Runtime, warrants: Warrants, folder: Path, remover: Remover) -> None:
+        self._runtime, self._warrants = runtime, warrants
         self._kept = RetainedOutputStore(folder)
         self._remover = remover
         self._loop = asyncio.get_running_loop()
@@ -138,7 +138,7 @@ class OutputStore:
     @contextlib.asynccontextmanager
     async def _connections(self) -> AsyncIterator[tuple[ClusterConnection, Fetcher]]:
         connection = ClusterConnection(list(self._runtime.core.session.search.coordinators), self._runtime.identity)
-        fetcher = Fetcher(self._runtime.identity, permits=self._permits)
+        fetcher = Fetcher(self._runtime.identity, warrants=self._warrants)
         try:
             yield connection, fetcher
         finally:

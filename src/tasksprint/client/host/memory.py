@@ -3,7 +3,7 @@
 import os
 
 from tasksprint.programs.cgroup_limits import memory_limits
-from tasksprint.programs.memory_guard import reserve
+from tasksprint.programs.memory_watch import reserve
 from tasksprint.programs.slurm_allocation import allocation
 
 

@@ -299,7 +299,7 @@ class JobLogs:
             logs.tasks.begun(replace(run, assign=assign), self._clock() - took_s)
 
     def ran(self, job: int, task: int, name: str, node: int, cores: int, took_s: float, *, has_raised: bool) -> None:
-        """Record the time of an actor's leased call, which has just ended."""
+        """Record the time of an actor's direct call, which has just ended."""
         if job in self._logs:
             run, now_s = Run(node, Assign(job, task, 1, name, b"", 0, b"", (), 0, cores, False), ()), self._clock()
             self._logs[job].times.ran(run, now_s - took_s, FAILED if has_raised else DONE, now_s)

@@ -16,7 +16,7 @@ from tasksprint.view.machine import Machine
 from tasksprint.view.state.job_state import JobState
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
-from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER, Credential, client_id, permit
+from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER, Credential, client_id, warrant
 
 _ALLOWED_MESSAGES: dict[str, tuple[type, ...]] = {
     CLIENT: (
@@ -117,15 +117,15 @@ def _check_client(own_id: str, message: wire.ToCoordinator, machine: Machine, *,
         raise Refused(f"client {own_id} does not keep the outputs of job {message.job_id}, and may not follow it")
 
 
-def permits(secret: bytes, bearer: Credential, message: wire.FromCoordinator) -> Iterator[wire.Permit]:
-    """Yield a permit (a proof of access) for each job that `message` announces to a client.
+def warrants(secret: bytes, bearer: Credential, message: wire.FromCoordinator) -> Iterator[wire.Warrant]:
+    """Yield a warrant (a proof of access) for each job that `message` announces to a client.
 
-    The client shows the permit to other clients in order to fetch the job's results from them.
+    The client shows the warrant to other clients in order to fetch the job's results from them.
     """
     if bearer.role == CLIENT and isinstance(message, wire.View):
         for change in message.changes:
             if isinstance(change, (JobInfo, KeepOutputs)):
-                yield wire.Permit(change.job_id, permit(secret, change.job_id, bearer.key))
+                yield wire.Warrant(change.job_id, warrant(secret, change.job_id, bearer.key))
 
 
 def _job_of(message: wire.ToCoordinator, machine: Machine) -> JobState | None:

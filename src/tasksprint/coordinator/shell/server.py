@@ -502,8 +502,8 @@ class CoordinatorServer:
     def _do_send(self, effect: effects.Send) -> None:
         link = self._links.get(effect.link)
         if link is not None:
-            for permit in authorization.permits(self.config.secret, link.bearer, effect.message):
-                self.turns.send(link, wire.encode(permit))
+            for warrant in authorization.warrants(self.config.secret, link.bearer, effect.message):
+                self.turns.send(link, wire.encode(warrant))
             self.turns.send(link, wire.encode(effect.message))
 
     # --- Schedulers ---

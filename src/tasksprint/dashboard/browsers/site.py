@@ -153,5 +153,5 @@ def site(pages: Pages, hosts: Collection[str]) -> Starlette:
         Route("/worker.js", file(HERE / "worker.js", WORKER_HEADERS)),
         Route("/join", join, methods=["POST"]), Route("/said/{page}", posted, methods=["POST"]),
     ]  # fmt: skip
-    guards = [Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts)), Middleware(SameOrigin)]
-    return Starlette(routes=routes, middleware=guards)
+    checks = [Middleware(TrustedHostMiddleware, allowed_hosts=list(hosts)), Middleware(SameOrigin)]
+    return Starlette(routes=routes, middleware=checks)

@@ -5,7 +5,7 @@
   items of a stream. They build on `resident`, and run in the session's thread.
 - A call passes through the chain's parts `waiting_calls`, `send_rules`, `step_writer`, `step_ends` and `held_answers`.
   Its other parts are `construction`, `save_tracker`, `restarts` and `adoption`.
-- `leased_calls` sends quick calls past the log.
+- `direct_calls` sends quick calls past the log.
 - `step_tasks` builds the tasks, `batching` decides which calls share one, and `saving` when to save an actor.
 - `method_call` has the future of a call, and `answers` gives it its outcome. `suspended` has the `async`
   calls that wait for later ones.
@@ -34,8 +34,8 @@ only what a loaded copy reproduces, and only if the user's globals and threads a
 otherwise at doubling intervals (`worker.actors.outline`, `worker.actors.forked`).
 
 The actors of an unnamed Executor end with their script, so the script can be their record. After a few single steps,
-quick calls are leased, and return with the object's small state, which the script keeps before it gives the answer
-(`leased_calls`). Each such request names the state that it expects, so a node with an older state refuses it. A client
+quick calls are direct, and return with the object's small state, which the script keeps before it gives the answer
+(`direct_calls`). Each such request names the state that it expects, so a node with an older state refuses it. A client
 also refuses a request that arrives after a later step (`client.core.actors`). If an answer is late or large, the script
 logs the state and sends the call as a step, to which a node that has already run it gives the same outcome. Failures
 and long calls thus need no second mechanism. The cluster does not know of such a call for its first 0.1 s, so a drain

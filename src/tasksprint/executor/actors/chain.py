@@ -6,7 +6,7 @@ the steps are. `ActorChain` creates the parts that do so, and passes them the us
     enqueue -> WaitingCalls -> SendRules --> StepWriter -> SentSteps -> the cluster
                    ^               |                           |
                    |               v                           v
-                   |          LeasedCalls                   StepEnds -> HeldAnswers -> the futures
+                   |          DirectCalls                   StepEnds -> HeldAnswers -> the futures
                    |                                         |    |          ^
                    +--- the calls behind a failed step ------+    +--> SaveTracker
 
@@ -22,8 +22,8 @@ from tasksprint.executor.actors.adoption import Adoption
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.construction import Construction
 from tasksprint.executor.actors.definition import Definition
+from tasksprint.executor.actors.direct_calls import DirectCalls
 from tasksprint.executor.actors.held_answers import HeldAnswers
-from tasksprint.executor.actors.leased_calls import LeasedCalls
 from tasksprint.executor.actors.method_call import MethodCall, Restart
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.restarts import Restarts
@@ -53,12 +53,12 @@ class ActorChain(Resident):
         self.queue = queue = WaitingCalls(self, batcher)
         self._writer = writer = StepWriter(self, definition, queue)
         self._suspended = SuspendedCalls(self, self._poll_suspended, lambda: not self.is_dropped or self._is_busy)
-        self._leased = leased = LeasedCalls(self, queue)
+        self._direct = direct = DirectCalls(self, queue)
         self._answers = answers = HeldAnswers(self, writer, self._suspended)
         self._saves = saves = SaveTracker(self, writer, answers)
-        self._ends = ends = StepEnds(self, queue, writer, answers, saves, leased)
+        self._ends = ends = StepEnds(self, queue, writer, answers, saves, direct)
         self._restarts = Restarts(self, queue, writer, saves, ends)
-        self._rules = SendRules(self, queue, writer, self._suspended, answers, saves, leased, self._restarts)
+        self._rules = SendRules(self, queue, writer, self._suspended, answers, saves, direct, self._restarts)
         self.construction = Construction(self, writer, self._awaits_slot)
         self.adoption = Adoption(self, writer, ends)
 
@@ -119,8 +119,8 @@ class ActorChain(Resident):
             self.sent.calls.kill(step.task)
         elif call.is_suspended:
             self._poll_suspended()
-        if call.was_leased and not is_held and self.error is None:
-            self._leased.stop(call)
+        if call.was_direct and not is_held and self.error is None:
+            self._direct.stop(call)
         return call.is_killed or isinstance(call, Restart)  # It is too late to kill a restart.
 
     def drop(self) -> None:
@@ -148,7 +148,7 @@ class ActorChain(Resident):
             return
         if self.adoption.is_pending or (self.construction.request is not None and not self.construction.send()):
             return
-        if self._leased.call is not None or self._rules.send_leased():
+        if self._direct.call is not None or self._rules.send_direct():
             return
         if not (self._ends.is_ready or self.flight):
             self._writer.send_calls([], self._writer.tail)
@@ -179,7 +179,7 @@ class ActorChain(Resident):
     # --- News from the cluster ---
 
     def handle(self, step: SentStep, end: End) -> None:
-        self._leased.on_step(step, end)
+        self._direct.on_step(step, end)
         if self.queue.is_restarting:
             self._restarts.on_end(step, end)
         else:
@@ -245,7 +245,7 @@ class ActorChain(Resident):
         calls = [*(call for step in unanswered for call in step.calls), *self.queue.calls]
         waiting = [*self._suspended.calls.values(), *(call for _, call in states.awaited)]
         self._suspended.calls.clear()
-        self._leased.forget()
+        self._direct.forget()
         self.construction.request, states.awaited = None, []
         self.queue.calls.clear()
         self._answers.discard()

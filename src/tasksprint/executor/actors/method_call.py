@@ -52,7 +52,7 @@ class MethodCall(HeldOutcome, AwaitableFuture):
     is_alone = False  # Whether the call needs a step of its own.
     is_killed = False
     is_earlier = False  # Whether an earlier script has made the call (see `earlier_calls`).
-    was_leased = False  # Whether the call has been sent straight to the actor's node (see `leased_calls`).
+    was_direct = False  # Whether the call has been sent straight to the actor's node (see `direct_calls`).
     polls = 0  # For a call that overlaps with others: in how many steps it has not ended.
 
     def __init__(

@@ -10,9 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tasksprint.basics.user_warnings import user_line
+from tasksprint.executor.actors.direct_replies import Replies
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
-from tasksprint.executor.actors.lease_replies import Replies
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.step_tasks import Inputs, StepTasks
 from tasksprint.executor.files.task_files import TaskFiles
@@ -51,8 +51,8 @@ class SentStep(Struct, eq=False):
     overlaps: bool = False  # Whether its calls overlap, and may outlast it.
 
     def runs_as(self, task: int) -> bool:
-        """Return whether a node that names this task runs the step. A leased call runs under its own number."""
-        return task == self.task or (len(self.calls) == 1 and self.calls[0].was_leased and self.calls[0].number == task)
+        """Return whether a node that names this task runs the step. A direct call runs under its own number."""
+        return task == self.task or (len(self.calls) == 1 and self.calls[0].was_direct and self.calls[0].number == task)
 
     @property
     def has_saved(self) -> bool:

@@ -16,9 +16,9 @@ from tasksprint.basics import codec
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.direct_replies import Replies
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import HeldOutcome
-from tasksprint.executor.actors.lease_replies import Replies
 from tasksprint.executor.actors.method_call import RESTART, MethodCall, Restart
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.post_office import PostOffice

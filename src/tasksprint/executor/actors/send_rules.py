@@ -1,7 +1,7 @@
-"""Decides when the calls in an actor's queue are sent, and whether in a step or as a leased call."""
+"""Decides when the calls in an actor's queue are sent, and whether in a step or as a direct call."""
 
+from tasksprint.executor.actors.direct_calls import QUICK_S, DirectCalls
 from tasksprint.executor.actors.held_answers import HeldAnswers
-from tasksprint.executor.actors.leased_calls import QUICK_S, LeasedCalls
 from tasksprint.executor.actors.method_call import MethodCall, Restart
 from tasksprint.executor.actors.resident import Resident
 from tasksprint.executor.actors.restarts import Restarts
@@ -27,12 +27,12 @@ class SendRules:
         suspended: SuspendedCalls,
         answers: HeldAnswers,
         saves: SaveTracker,
-        leased: LeasedCalls,
+        direct: DirectCalls,
         restarts: Restarts,
     ) -> None:
         self._actor, self._residents, self._flight = actor, actor.residents, actor.flight
         self._queue, self._writer, self._suspended, self._answers = queue, writer, suspended, answers
-        self._saves, self._leased, self._restarts = saves, leased, restarts
+        self._saves, self._direct, self._restarts = saves, direct, restarts
 
     # --- Steps ---
 
@@ -51,7 +51,7 @@ class SendRules:
                 break
             if first.request is not None and not self._actor.sent.has_files_for(first.request):
                 break
-            if (restore := self._leased.take_state(self._actor.sent.calls.next_task)) is not None:
+            if (restore := self._direct.take_state(self._actor.sent.calls.next_task)) is not None:
                 writer.send_restore(restore)
             count, is_full = queue.next_batch()
             if not (is_full or ahead or count < len(queue.calls)) and sent >= SMALL_AHEAD:
@@ -88,23 +88,23 @@ class SendRules:
             return False
         return schedule.holds_answers and schedule.may_join and queue.batcher.result_bytes(calls) <= steps.JOINED_CHARS
 
-    # --- Leased calls ---
+    # --- Direct calls ---
 
-    def send_leased(self) -> bool:
+    def send_direct(self) -> bool:
         """Send the only call that is waiting straight to the actor's node, if it is suitable. Return whether it is."""
         queue = self._queue
-        if self._flight or not queue.is_next_ready() or len(queue.calls) > 1 or not self._may_be_leased(queue.calls[0]):
+        if self._flight or not queue.is_next_ready() or len(queue.calls) > 1 or not self._may_be_direct(queue.calls[0]):
             return False
         self._writer.save_if_due()
         if self._flight or not self._residents.begin([call := queue.calls[0]]):
             return False
         assert call.request is not None
-        self._leased.send(call, [call.method, self._residents.seed_of(call.number), call.request.arguments.blob])
+        self._direct.send(call, [call.method, self._residents.seed_of(call.number), call.request.arguments.blob])
         return True
 
-    def _may_be_leased(self, call: MethodCall) -> bool:
+    def _may_be_direct(self, call: MethodCall) -> bool:
         """The options that the cluster enforces need a task, and so do inputs and code that the node lacks."""
-        if not self._leased.accepts(call) or self._actor.name or self._queue.pool or self._residents.job.settings.name:
+        if not self._direct.accepts(call) or self._actor.name or self._queue.pool or self._residents.job.settings.name:
             return False
         writer, batcher, request = self._writer, self._queue.batcher, call.request
         options, schedule = writer.definition.options, writer.schedule

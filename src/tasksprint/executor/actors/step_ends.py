@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.answers import decode
+from tasksprint.executor.actors.direct_calls import DirectCalls
 from tasksprint.executor.actors.held_answers import HeldAnswers
-from tasksprint.executor.actors.leased_calls import LeasedCalls
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.save_tracker import SaveTracker
@@ -42,10 +42,10 @@ class StepEnds:
         writer: StepWriter,
         answers: HeldAnswers,
         saves: SaveTracker,
-        leased: LeasedCalls,
+        direct: DirectCalls,
     ) -> None:
         self._actor, self._residents, self._queue, self._writer = actor, actor.residents, queue, writer
-        self._answers, self._saves, self._leased = answers, saves, leased
+        self._answers, self._saves, self._direct = answers, saves, direct
         self.is_ready = False  # Whether the object is known to exist, or to be rebuilt without delay.
         self.confirmed = Link(0, False)  # The latest step that has succeeded, apart from reads.
         self.confirmed_s = 0.0  # When the latest step succeeded.
@@ -190,7 +190,7 @@ class StepEnds:
         for task in {*states.tasks, self.confirmed.task} - {states.safe}:
             self._residents.release(task)
         self.reset(states.safe)
-        self._leased.go_back(states.safe)
+        self._direct.go_back(states.safe)
         self._writer.go_back(self.confirmed)
         return calls
 

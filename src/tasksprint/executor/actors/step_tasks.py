@@ -22,7 +22,7 @@ from tasksprint.pickling.translation import PYTHON
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
-from tasksprint.wire.leases import STOP_PREFIX
+from tasksprint.wire.direct_calls import STOP_PREFIX
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.file_requests import FILES, WROTE
@@ -199,7 +199,7 @@ class StepTasks:
         return StartTask(task, MODULES, arguments, actor=actor, **fields)
 
     def stop(self, task: int, actor: int, call: int) -> StartTask:
-        """Return a step that does nothing. When the actor's client gets it, it ends that leased call."""
+        """Return a step that does nothing. When the actor's client gets it, it ends that direct call."""
         return replace(self.data(task, actor, blobs.text(blobs.VALUE, b"")), name=f"{STOP_PREFIX}{call}")
 
     def task(

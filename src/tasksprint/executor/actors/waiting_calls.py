@@ -26,7 +26,7 @@ class Pool(Protocol):
 
 
 class WaitingCalls:
-    """An actor's queue. A leased call and a restart stay first in it until they have ended."""
+    """An actor's queue. A direct call and a restart stay first in it until they have ended."""
 
     def __init__(self, actor: Resident, batcher: Batcher) -> None:
         self._actor, self._residents = actor, actor.residents

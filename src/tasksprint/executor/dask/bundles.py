@@ -76,7 +76,7 @@ class BundlePlan:
     unmeasured: list[Key] = field(default_factory=list)  # The tasks that it left out only for lack of a measurement.
     sources: set[BundlePlan] = field(default_factory=set)  # The unfinished plans whose values this one needs.
     # The plans that have this one among their sources, in the order in which they were sent.
-    followers: dict[BundlePlan, None] = field(default_factory=dict)
+    dependents: dict[BundlePlan, None] = field(default_factory=dict)
 
 
 class _End(NamedTuple):

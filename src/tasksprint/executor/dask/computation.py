@@ -191,7 +191,7 @@ class Computation:
             plan = plans.pop()
             if plan in self._flights and self._flights[plan].has_ended and not plan.sources:
                 self._conclude(plan, self._flights.pop(plan))
-                plans += plan.followers
+                plans += plan.dependents
 
     def _conclude(self, plan: BundlePlan, flight: _Flight) -> None:
         try:

@@ -160,7 +160,7 @@ class Planner:
             inputs = (each for key in plan.keys for each in layout.tasks[key].dependencies)
             plan.sources = {self._plans[each] for each in inputs if each in self._plans}
         for source in plan.sources:
-            source.followers[plan] = None
+            source.dependents[plan] = None
         self._lane(plan).in_flight.add(plan, 1)
         if not plan.sources:
             self._lane(plan).runnable.add(plan, 1)
@@ -175,11 +175,11 @@ class Planner:
         if not plan.sources:
             self._lane(plan).runnable.add(plan, -1)
         for source in plan.sources:
-            del source.followers[plan]
-        for follower in plan.followers:
-            follower.sources.remove(plan)
-            if not follower.sources:
-                self._lane(follower).runnable.add(follower, 1)
+            del source.dependents[plan]
+        for dependent in plan.dependents:
+            dependent.sources.remove(plan)
+            if not dependent.sources:
+                self._lane(dependent).runnable.add(dependent, 1)
 
     def _withdraw(self, plan: BundlePlan, count: int) -> list[BundlePlan]:
         """Take back the tasks of a plan from position `count` on, and all plans that need them."""

@@ -63,7 +63,7 @@ class Earlier:
         self.is_delivered, self.is_dropped = False, self.sent.state == DROPPED
         self.successor: Successor | None = None
         self.waiting: Call[Any] | None = None  # The successor's future, until it has the result or is sent.
-        self.followers: list[Earlier] = []  # The calls that have got this one's future.
+        self.dependents: list[Earlier] = []  # The calls that have got this one's future.
 
     @property
     def is_held(self) -> bool:
@@ -168,7 +168,7 @@ class EarlierCalls:
         self._by_key[sent.key] = self._by_id[sent.id] = earlier
         self._by_function[sent.function].append(earlier)
         for argument in filter(None, map(self._by_id.get, sent.after)):
-            argument.followers.append(earlier)
+            argument.dependents.append(earlier)
 
     def hold(self, call: Call[Any], *, is_running: bool) -> Callable[[End], None] | None:
         call.ticket = self._former_tickets.pop(call.task, None)
@@ -180,7 +180,7 @@ class EarlierCalls:
             return None
         earlier.call, earlier.is_running = call, is_running
         call.ticket = earlier.ticket if earlier.sent.state == OPEN else None
-        self._session.runner.after(call, partial(self._advance_all, [earlier, *earlier.followers]))
+        self._session.runner.after(call, partial(self._advance_all, [earlier, *earlier.dependents]))
         return partial(self._on_end, earlier)
 
     # --- Reports ---
@@ -245,7 +245,7 @@ class EarlierCalls:
             if not (earlier := calls.pop()).is_dropped:
                 earlier.is_dropped = True
                 dropped.append(earlier)
-                calls += earlier.followers
+                calls += earlier.dependents
         with suppress(RecordFailed):  # It fails again with the next result.
             for earlier in dropped:
                 earlier.ticket.drop()
@@ -330,7 +330,7 @@ class EarlierCalls:
         else:
             successor.ticket.id = earlier.sent.id
             session.runner.resolve_like(call, earlier.call)
-        session.thread.post(self._advance_all, earlier.followers)
+        session.thread.post(self._advance_all, earlier.dependents)
 
     def _difference(self, earlier: Earlier) -> str:
         """Return why the result is not what the successor would give, or ""."""

@@ -10,7 +10,7 @@
 - `ScriptDirectory` (`script_directory`) finds out whether machines need a copy, and gives each call its version.
 - `ReturnedFiles` (`returned_files`) applies the changes of calls, and explains errors about missing ones.
 - `NamedCalls` (`named_calls`) lists a named Executor's calls, including those of earlier processes.
-- `Handover` (`handover`) keeps a named Executor's script until the cluster has its work, or makes it fail.
+- `Departure` (`departure`) keeps a named Executor's script until the cluster has its work, or makes it fail.
 - `CallQueue` (`ranges.call_queue`) sends calls and the items of `map` in order, each in a range or a task.
 - `KeptResults` (`kept_results`) fetches the results of calls with `fetch=False`.
 - `ReportRelay` (`reports.report_relay`) collects reports.

@@ -93,7 +93,7 @@ class LocalBackend:
         self.slots, self.coordinators, self.folder = slots, coordinators, folder
         self.is_temporary = folder is None
         variables = daemon_variables(environment)  # Copy them now, because the cluster starts later in another thread.
-        self._standbys = None if early is None else early.standbys
+        self._early_daemons = None if early is None else early.early_daemons
         nodes = None if early is None else early.nodes
         is_kept = self.is_temporary and has_real_threads()
         self._kept = daemons_for((slots, coordinators, variables), nodes) if is_kept else None
@@ -119,7 +119,7 @@ class LocalBackend:
             data_dir=self.folder,
             in_memory=True,
             forked_node=CALLS_NODE,
-            standbys=self._standbys,
+            early_daemons=self._early_daemons,
             environment=self._environment,
         )
 

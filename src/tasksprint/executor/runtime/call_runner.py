@@ -444,7 +444,7 @@ class CallRunner:
                 if call.files_error is not None and piece is not None:
                     outcomes.add_cause(call.files_error, *_parts(piece, data))
             if call.has_files:
-                self._passed.after_followers(call, partial(self.files.drop, end))
+                self._passed.after_dependents(call, partial(self.files.drop, end))
             if call.files_error is not None:
                 self._open.reject(call, call.files_error)
             elif piece is None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from tasksprint.executor.runtime.local_nodes import LocalNodes
-from tasksprint.programs.standby import Standbys
+from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 
@@ -28,13 +28,15 @@ def daemon_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 class EarlyStart:
-    """The standbys for a cluster's first coordinator and its client, and the channels that they have inherited."""
+    """The early daemons for a cluster's first coordinator and its client, and the channels that they have inherited."""
 
     def __init__(self) -> None:
         self.nodes = LocalNodes()
         self.is_adopted = False  # Whether a backend has taken over the duty to close `nodes`, and so to stop them.
-        self.standbys = Standbys(daemon_variables({}) | self.nodes.variables | {inheritance.FORKED_MODULE: CALLS_NODE})
-        self.nodes.on_close = self.standbys.stop
+        self.early_daemons = EarlyDaemons(
+            daemon_variables({}) | self.nodes.variables | {inheritance.FORKED_MODULE: CALLS_NODE}
+        )
+        self.nodes.on_close = self.early_daemons.stop
 
 
 @contextmanager

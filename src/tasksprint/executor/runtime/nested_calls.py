@@ -25,7 +25,7 @@ from tasksprint.view.vocabulary import Restart
 
 if TYPE_CHECKING:
     from tasksprint.worker.letters.sending import Letter
-    from tasksprint.worker.nested_calls import Handover
+    from tasksprint.worker.nested_calls import Offload
 
 # The arguments of the outer task that do not apply to a group.
 OWN_ARGUMENTS = frozenset({"function", "arguments", "retries", "checkpoint"})
@@ -46,14 +46,14 @@ class NestedCalls:
         self._letters: dict[int, dict[int, asyncio.Task[None]]] = {}
 
     def receive(self, letter: Letter, reply: Callable[[bytes], None]) -> None:
-        from tasksprint.worker.nested_calls import Handover
+        from tasksprint.worker.nested_calls import Offload
 
-        handover = Handover(*pickle.loads(letter.arguments))
-        answers: list[Answer] = [None] * len(handover.groups)
+        offload = Offload(*pickle.loads(letter.arguments))
+        answers: list[Answer] = [None] * len(offload.groups)
         if (outer := self._groups.get(letter.task) or self._find(letter.task)) is None:
             reply(pickle.dumps(answers))
         elif letter.position not in (letters := self._letters.setdefault(letter.task, {})):
-            letters[letter.position] = self._job.thread.in_background(self._serve(outer, handover, answers))
+            letters[letter.position] = self._job.thread.in_background(self._serve(outer, offload, answers))
             letters[letter.position].add_done_callback(lambda _: reply(pickle.dumps(answers)))
 
     def on_end(self, task: int) -> None:
@@ -68,18 +68,18 @@ class NestedCalls:
         if (outer := self._groups.get(restart.task)) is not None:
             self._job.restarts.add(outer[0], restart)
 
-    async def _serve(self, outer: Outer, handover: Handover, answers: list[Answer]) -> None:
-        limits = handover.workers, self._job.settings.in_flight_max, len(answers)
+    async def _serve(self, outer: Outer, offload: Offload, answers: list[Answer]) -> None:
+        limits = offload.workers, self._job.settings.in_flight_max, len(answers)
         positions, uploads = iter(range(len(answers))), list[int]()
 
         async def work(start: StartTask) -> None:
             for position in positions:
                 with contextlib.suppress(ClusterError, OSError):
-                    answers[position] = await self._run(outer[0], start, handover.groups[position])
+                    answers[position] = await self._run(outer[0], start, offload.groups[position])
 
         try:
             with contextlib.suppress(ClusterError, OSError):
-                uploads += [(await self._job.calls.put(handover.files))[0]] if handover.files else []
+                uploads += [(await self._job.calls.put(offload.files))[0]] if offload.files else []
                 start = _for_groups(outer[1], uploads)
                 await asyncio.gather(*(work(start) for _ in range(min(filter(None, limits)))))
         finally:

@@ -37,8 +37,8 @@ class PassedFiles:
         self._waiters: dict[Call[Any], list[Callable[[], None]]] = {}  # What to do when a call ends,
         self._held: dict[Call[Any], list[Callable[[], None]]] = {}  # and when it ends or is sent.
         self._arriving: dict[Call[Any], asyncio.Event] = {}  # The calls whose changes are being fetched.
-        self._followers: dict[Call[Any], list[Call[Any]]] = {}
-        self._depths: dict[Call[Any], int] = {}  # For each follower, the length of the chain that it gets as an input.
+        self._dependents: dict[Call[Any], list[Call[Any]]] = {}
+        self._depths: dict[Call[Any], int] = {}  # For each dependent, the length of the chain that it gets as an input.
         self._chain_max = CHAIN_MIN
         self._last_adopted: Call[Any] | None = None
         self._oldest: TaskFiles | None = None  # No call is sent with an older version.
@@ -73,7 +73,7 @@ class PassedFiles:
         if call.is_copied and request.awaited:
             self._depths[call] = 1 + max(self._depths.get(each, 0) for each in request.awaited)
             for each in request.awaited:
-                self._followers.setdefault(each, []).append(call)
+                self._dependents.setdefault(each, []).append(call)
         self._wake(self._held, call)
         return False
 
@@ -128,8 +128,8 @@ class PassedFiles:
         if self._directory.is_mixed:
             for versions in self._directory.versions:
                 versions.suspect_all()
-        if self._followers or self._depths:
-            self._followers.pop(call, None)
+        if self._dependents or self._depths:
+            self._dependents.pop(call, None)
             self._depths.pop(call, None)
         if self._directory.copies:
             self._chain_max = CHAIN_MIN if call.arrival else min(self._chain_max + 1, CHAIN_MAX)
@@ -143,10 +143,10 @@ class PassedFiles:
         for retry in waiters.pop(call, ()) if waiters else ():
             self._job.thread.post(retry)
 
-    def followers_of(self, call: Call[Any]) -> set[Call[Any]]:
+    def dependents_of(self, call: Call[Any]) -> set[Call[Any]]:
         """Return the unfinished calls that have got a call's change as an input, directly or through others."""
         found, newest = set[Call[Any]](), {call}
-        while newest := {it for each in newest for it in self._followers.get(each, ()) if not it.done()} - found:
+        while newest := {it for each in newest for it in self._dependents.get(each, ()) if not it.done()} - found:
             found |= newest
         return found
 
@@ -180,9 +180,9 @@ class PassedFiles:
         self._arriving.pop(call).set()
         self.on_room()
 
-    def after_followers(self, call: Call[Any], action: Callable[[], None]) -> None:
+    def after_dependents(self, call: Call[Any], action: Callable[[], None]) -> None:
         """Run the action once no call needs this call's change as an input any more."""
-        self.after(self._followers.pop(call, ()), action)
+        self.after(self._dependents.pop(call, ()), action)
 
     async def wait_for(self, calls: Iterable[Call[Any]]) -> None:
         for each in calls:

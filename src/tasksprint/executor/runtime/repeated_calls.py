@@ -41,7 +41,7 @@ class RepeatedCalls:
 
     def may_repeat(self, call: Call[Any]) -> bool:
         """A later script would list both tasks of a named Executor's call, and a cached call would be a hit."""
-        requests = (each.request for each in (call, *self._passed.followers_of(call)))
+        requests = (each.request for each in (call, *self._passed.dependents_of(call)))
         return not self._job.settings.name and all(
             each is not None and not (each.identity or each.options["side_effects"]) for each in requests
         )
@@ -56,12 +56,12 @@ class RepeatedCalls:
             self._recall([each for each in older if not each.is_passed and self.may_repeat(each)])
 
     def repeat(self, call: Call[Any]) -> None:
-        """Send a call again whose task has ended, and later its followers."""
-        followers = [each for each in self._passed.followers_of(call) if each.is_copied]
-        for each in followers:
+        """Send a call again whose task has ended, and later its dependents."""
+        dependents = [each for each in self._passed.dependents_of(call) if each.is_copied]
+        for each in dependents:
             each.is_copied = False
             self._void.add(each.task)
-        self._recall([each for each in followers if each.task in self._by_task])
+        self._recall([each for each in dependents if each.task in self._by_task])
         self._send_again(call)
 
     def takes(self, call: Call[Any], end: End) -> bool:

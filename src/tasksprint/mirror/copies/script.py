@@ -229,10 +229,10 @@ class Script:
         is_same = imported is not layout.MISSING and have_same_texts(self._copy_of(name), imported)
         return is_same and self._take(name) is not layout.MISSING
 
-    def guard_hashes(self) -> None:
+    def restrict_hashes(self) -> None:
         """Call this when the table has been loaded."""
         copies = (it for it in self.hashed().names if not self.imported.has_taken(it, vars(self.module).get(it)))
-        self.hashes.guard(next(copies, ""))
+        self.hashes.restrict(next(copies, ""))
 
     def source(self) -> Source | None:
         """Return the script that has come with the current call."""

@@ -55,7 +55,7 @@ class TextHashes:
         finally:
             self._is_importing, builtins.hash = False, _hash
 
-    def guard(self, name: str) -> None:
+    def restrict(self, name: str) -> None:
         """Refuse the hashes of texts from now on, because of this global. "" allows them again."""
         if name or self._name:
             self._name, builtins.hash = name, self._watched if name else _hash

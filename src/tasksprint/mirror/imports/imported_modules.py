@@ -26,8 +26,8 @@ from typing import Any
 from tasksprint.legacy.worker import mirror_0_6
 from tasksprint.mirror import differences
 from tasksprint.mirror.imports.description import FIRST, KEPT, PACKAGES, START, Imports
-from tasksprint.mirror.imports.guarded_files import GuardedFiles
 from tasksprint.mirror.imports.library_outlines import MissingConfiguration
+from tasksprint.mirror.imports.protected_files import ProtectedFiles
 from tasksprint.mirror.imports.subclass_lists import SubclassLists
 from tasksprint.mirror.modules import object_graph
 from tasksprint.mirror.modules.module_state import ModuleState
@@ -51,10 +51,10 @@ class ImportedModules:
     def __init__(self, code: UserCode, loggers: ScriptLoggers, *, is_local: bool, has_calls: bool = True) -> None:
         self._code = code
         self._hook = ImportHook(self._importing, self._is_watched)
-        self._guard = ImportHook(lambda _: self.files.guarding(), _may_be_users, is_user_spec)
+        self._protection = ImportHook(lambda _: self.files.protecting(), _may_be_users, is_user_spec)
         self._records = Records()
         self._state = ModuleState(self._records, code, is_local=is_local)
-        self.files = GuardedFiles(has_calls=has_calls)
+        self.files = ProtectedFiles(has_calls=has_calls)
         self.is_in_call = False  # Whether an import that reveals a difference must raise.
         self._is_importing_script = False
         self._failures: dict[str, BaseException] = {}  # The exception of each module's import.
@@ -93,13 +93,13 @@ class ImportedModules:
             self._first_packages = imports.late.get(PACKAGES, ([], frozenset()))[1]
         self.imports, self._module_count = imports, 0
         self._hook.install()
-        self._guard.install()
+        self._protection.install()
 
     def _is_watched(self, name: str) -> bool:
         imports, roots, hints = self.imports, self._records.roots, self._records.hints
         is_listed = name in roots or name in imports.settings or any(name == it[0] for it in imports.missing)
         has_work = bool(imports.repeated or roots or hints.configured or hints.virtual_subclasses)
-        return is_listed or ((has_work or self.loggers.is_guarding) and not self._is_inside_import())
+        return is_listed or ((has_work or self.loggers.is_protecting) and not self._is_inside_import())
 
     def _is_ready(self, name: str) -> bool:
         """Return whether a module's code has run. Its import counts as complete only after `_importing` ends."""
@@ -199,7 +199,7 @@ class ImportedModules:
         """Leave the modules alone while the script is imported in the block. They get its later changes afterwards."""
         self._is_importing_script = self._state.has_script = True
         try:
-            with self.working(), self.files.guarding():
+            with self.working(), self.files.protecting():
                 yield
         finally:
             self._is_importing_script = False
@@ -318,7 +318,7 @@ class ImportedModules:
             raise self._failures[name]
         is_outermost, late = not self._user_imports, self.imports.late.get(name)
         with ExitStack() as stack:
-            if self.loggers.is_guarding and self._precedes_first_call(name):
+            if self.loggers.is_protecting and self._precedes_first_call(name):
                 stack.enter_context(self.loggers.kept())
             if name in self._code.modules:
                 stack.enter_context(self.working())

@@ -35,8 +35,8 @@ class ModuleUses:
 
         A patch under a test such as `if id(Model) not in DONE:` is left out, because a worker may repeat it.
         """
-        guards = (it for it in functions if it.code not in running and _tests_globals(it) and _uses_a_result(it))
-        guarded = cache(lambda: {each.code for each in islice(called_from(guards), len(functions))})
+        lazy_setups = (it for it in functions if it.code not in running and _tests_globals(it) and _uses_a_result(it))
+        set_up_lazily = cache(lambda: {each.code for each in islice(called_from(lazy_setups), len(functions))})
         for code in functions:
             found, declared = ModuleUses(), bytecode.globals_assigned(code.code)
             for each in code.effects:
@@ -50,7 +50,9 @@ class ModuleUses:
             if found.assigned and not _tests_globals(code):
                 # If the test is in a caller, only a patch that wraps the old value does harm when it is repeated.
                 read = set(code.code.co_consts).union(*(it.path for it in code.effects if it.action != ASSIGNS))
-                self.assigned |= {it for it in found.assigned if it.name not in read or code.code not in guarded()}
+                self.assigned |= {
+                    it for it in found.assigned if it.name not in read or code.code not in set_up_lazily()
+                }
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""

@@ -3,7 +3,7 @@
 import time
 from typing import Any
 
-from tasksprint.executor.actors.leased_calls import PATIENCE_S
+from tasksprint.executor.actors.direct_calls import PATIENCE_S
 from tasksprint.executor.outcomes import CallKilled
 from tasksprint.selftest.executor_programs.ledger import Ledger
 from tasksprint.selftest.executor_programs.program import Program, outcome, step
@@ -26,8 +26,8 @@ def _call(program: Program, method: str, *arguments: Any, pause_s: float = 0) ->
     if method == "add_time":  # No replay could repeat this answer.
         arguments = (found,)
     program.compare(str(future), found, outcome(getattr(plain, method), *arguments), "actors")
-    if future.was_leased:
-        program.count("leased call left to a step" if future.is_alone else "leased call answered")
+    if future.was_direct:
+        program.count("direct call left to a step" if future.is_alone else "direct call answered")
 
 
 def _quick_calls(program: Program) -> None:

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.runtime import stored_data
 from tasksprint.selftest.executor_programs.generator import NAMED, OUTPUT_FOLDER, OUTPUTS
-from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.puppet import simulator
 
 STEPS = (6, 24)  # The range of the number of steps in a program.
 GRACE_S = 45  # This outlasts every fault, and bounds the wait for a client that never comes back.

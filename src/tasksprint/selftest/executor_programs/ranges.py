@@ -13,7 +13,7 @@ from tasksprint.executor.runtime.task_builder import seed_of
 from tasksprint.selftest.executor_programs.calls import SIZES, first_draw
 from tasksprint.selftest.executor_programs.functions import checksum, crash, draw, inflate, mix, refuse
 from tasksprint.selftest.executor_programs.program import Program, outcome, step
-from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.puppet import simulator
 from tasksprint.view.vocabulary import RANGED_TASKS
 from tasksprint.worker.current_call import current
 

@@ -9,7 +9,7 @@ from types import ModuleType
 
 from tasksprint import limits
 from tasksprint.client import task_inputs
-from tasksprint.client.data import fetch_queue, permits, result_builder
+from tasksprint.client.data import fetch_queue, result_builder, warrants
 from tasksprint.client.logs import job_logs, task_times
 from tasksprint.client.logs import recent_activity as client_recent
 from tasksprint.client.nodes import runs
@@ -64,8 +64,8 @@ CAPS: tuple[tuple[ModuleType, str, int, int], ...] = (
     (serve, "LARGE_AT_ONCE", 1, 2),
     # Lengths of histories and caches.
     (fetch_queue, "PARTIAL_FILES_KEPT", 0, 1),
-    (permits, "KEPT", 0, 1),
-    (permits, "SHOWN", 1, 2),
+    (warrants, "KEPT", 0, 1),
+    (warrants, "SHOWN", 1, 2),
     (client_recent, "NODES_MAX", 1, 3),
     (recent_activity, "JOBS_KEPT", 1, 2),
     (limits, "JOBS_KEPT", 0, 1),

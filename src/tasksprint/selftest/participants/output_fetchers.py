@@ -10,7 +10,7 @@ from tasksprint.selftest.participants.submitters import JobPlan, SimulatedSubmit
 from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
-from tasksprint.submitter.job_follower import follow
+from tasksprint.submitter.job_watch import follow
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.wire import messages as wire
 

@@ -17,7 +17,7 @@ from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, NotHeld
-from tasksprint.submitter.job_follower import Outcome, follow
+from tasksprint.submitter.job_watch import Outcome, follow
 from tasksprint.submitter.new_jobs import submit
 from tasksprint.submitter.outputs import FetchFailure
 from tasksprint.transfer.fetch import Fetcher

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.actors.adoption import Adoption
-from tasksprint.executor.actors.leased_calls import LeasedCalls
+from tasksprint.executor.actors.direct_calls import DirectCalls
 from tasksprint.executor.actors.step_ends import StepEnds
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.selftest.plant_registry import EXECUTOR, plant
@@ -70,22 +70,22 @@ def actor_calls_reversed(patch: Patch) -> None:
 
 
 @plant(EXECUTOR, "awaited", "client crash")
-def leased_state_not_kept(patch: Patch) -> None:
-    """The script keeps only the first state of a run of leased calls, and relies on the node for the later ones."""
+def direct_state_not_kept(patch: Patch) -> None:
+    """The script keeps only the first state of a run of direct calls, and relies on the node for the later ones."""
 
-    @patch.around(LeasedCalls, "_receive")
-    def forgetful(receive: Method, self: LeasedCalls, *arguments: Any) -> None:
+    @patch.around(DirectCalls, "_receive")
+    def forgetful(receive: Method, self: DirectCalls, *arguments: Any) -> None:
         first = self._state
         receive(self, *arguments)
         self._state = self._state and (first or self._state)
 
 
 @plant(EXECUTOR, "awaited")
-def leased_call_made_twice(patch: Patch) -> None:
-    """A step runs its call on the object that the same call has already changed as a leased one."""
+def direct_call_made_twice(patch: Patch) -> None:
+    """A step runs its call on the object that the same call has already changed as a direct one."""
 
     def repeating(self: ActorNode, step: Any, token: str) -> None:
-        if self._leased is not None and (self._leased.before, self._leased.after) == (token, self._token):
+        if self._direct is not None and (self._direct.before, self._direct.after) == (token, self._token):
             self._token = token
 
     patch.set(ActorNode, "_adopt", repeating)

@@ -91,8 +91,8 @@ def nested_groups_mixed_up(patch: Patch) -> None:
     """A waiting call gets the outcomes of its groups of nested calls in another order."""
 
     @patch.around(NestedCalls, "_serve")
-    async def reversing(serve: Callable[..., Any], self: NestedCalls, outer: Any, handover: Any, answers: Any) -> None:
-        await serve(self, outer, handover._replace(groups=handover.groups[::-1]), answers)
+    async def reversing(serve: Callable[..., Any], self: NestedCalls, outer: Any, offload: Any, answers: Any) -> None:
+        await serve(self, outer, offload._replace(groups=offload.groups[::-1]), answers)
 
 
 @plant(EXECUTOR, "nested")

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.client.data.channels import Channels
-from tasksprint.client.data.leases import ActorCall
+from tasksprint.client.data.direct_calls import ActorCall
 from tasksprint.client.data.ranges import Range
 from tasksprint.limits import RETURN_MS
 from tasksprint.selftest.checkers.saved_actors import SavedActorChecker

@@ -1,7 +1,7 @@
 """The reboots of simulated machines, and the check that a machine still knows the script's directory after one.
 
 A simulated mark of a directory has the time at which it was made, and proves nothing on a machine that has booted since
-(`lockstep.guest`).
+(`lockstep.puppet`).
 """
 
 from tasksprint.sim.lockstep.messages import BOOTED_US

@@ -7,9 +7,9 @@ from typing import Any
 from tasksprint.executor.runtime.backends import NODE as NODE_COMMAND
 from tasksprint.programs.inherited import clean_environment
 from tasksprint.sim.executors.boots import Boots
-from tasksprint.sim.executors.guests import NODE, Guests
-from tasksprint.sim.lockstep.guest_process import GuestProcess
+from tasksprint.sim.executors.puppets import NODE, Puppets
 from tasksprint.sim.lockstep.messages import Launch, Request
+from tasksprint.sim.lockstep.puppet_process import PuppetProcess
 from tasksprint.sim.runtime.job_programs import JobPrograms
 from tasksprint.sim.runtime.node_program import decode, failed
 from tasksprint.sim.runtime.processes import Process
@@ -19,13 +19,13 @@ ARGUMENTS = NODE_COMMAND[-2:]  # The arguments of `python -m tasksprint.sdk`.
 
 
 class ExecutorPrograms:
-    """Runs the nodes of Executors as guests, and leaves the programs of all other jobs to `others`."""
+    """Runs the nodes of Executors as puppets, and leaves the programs of all other jobs to `others`."""
 
     def __init__(
-        self, guests: Guests, boots: Boots, others: JobPrograms | None, environment: Mapping[str, str]
+        self, puppets: Puppets, boots: Boots, others: JobPrograms | None, environment: Mapping[str, str]
     ) -> None:
         """`environment` has the variables that nodes get in addition to those that a client passes on."""
-        self._guests, self._others, self._environment = guests, others, environment
+        self._puppets, self._others, self._environment = puppets, others, environment
         self._boots = boots
         self._nodes: list[_Node] = []
 
@@ -40,16 +40,16 @@ class ExecutorPrograms:
         for node in [node for node in self._nodes if not node.process.runs]:
             self._nodes.remove(node)
             node.close()
-        self._nodes.append(_Node(process, self._guests, self._boots))
+        self._nodes.append(_Node(process, self._puppets, self._boots))
         variables = {**self._environment, **process.environment}
         return self._nodes[-1].serve(clean_environment(variables) | self._boots.variables(process.machine))
 
 
 class _Node:
-    def __init__(self, process: Process, guests: Guests, boots: Boots) -> None:
-        self.process, self._guests, self._boots = process, guests, boots
+    def __init__(self, process: Process, puppets: Puppets, boots: Boots) -> None:
+        self.process, self._puppets, self._boots = process, puppets, boots
         self._world, self._behaviour = process.world, process.behaviour
-        self._guest: GuestProcess | None = None
+        self._puppet: PuppetProcess | None = None
         self._job_id = ""
         self._task = 0  # The running task, or 0.
         self._finish_us: int | None = None  # When the running task ends, if it has been computed.
@@ -60,41 +60,41 @@ class _Node:
         if not hello:
             return 0
         self._job_id = decode(hello).job
-        guest = self._guest = self._guests.start(self._launch(environment, None), f"a node on {process.machine}")
-        guest.write(hello + b"\n")
+        puppet = self._puppet = self._puppets.start(self._launch(environment, None), f"a node on {process.machine}")
+        puppet.write(hello + b"\n")
         try:
-            while guest.exit_code is None:
+            while puppet.exit_code is None:
                 events: list[Request] = []
                 if self._finish_us is not None and self._finish_us <= self._world.now_us:
                     if self._behaviour.crashes_node(self._job_id, self._task):
                         self._world.counters.hit("node crashed")
                         return -signal.SIGKILL
                     events.append(("finish", self._finish()))
-                await self._step(guest, events)
-            return guest.exit_code
+                await self._step(puppet, events)
+            return puppet.exit_code
         finally:
             self._stop_task()
             self.close()
 
-    async def _step(self, guest: GuestProcess, events: list[Request]) -> None:
+    async def _step(self, puppet: PuppetProcess, events: list[Request]) -> None:
         """Let the node run, pass on its output, and wait until it has something to do again."""
         process = self.process
         while process.has_line():
-            guest.write(process.next_line() + b"\n")
+            puppet.write(process.next_line() + b"\n")
         had_ended = process.input_has_ended
         if had_ended:
-            guest.end_input()
-        for name, *arguments in guest.step(self._world.now_us, events):
+            puppet.end_input()
+        for name, *arguments in puppet.step(self._world.now_us, events):
             getattr(self, f"_on_{name}")(*arguments)
-        if errors := guest.stderr.take():
+        if errors := puppet.stderr.take():
             process.write_stderr(errors.decode(errors="replace"))
-        await process.write(guest.stdout.take())
-        if guest.exit_code is None and process.input_has_ended == had_ended:
-            due_us = min((each for each in (guest.wake_us, self._finish_us) if each is not None), default=None)
+        await process.write(puppet.stdout.take())
+        if puppet.exit_code is None and process.input_has_ended == had_ended:
+            due_us = min((each for each in (puppet.wake_us, self._finish_us) if each is not None), default=None)
             await process.sleep(None if due_us is None else max(due_us - self._world.now_us, 0), until_input=True)
 
     def _launch(self, environment: dict[str, str], state: str | None) -> Launch:
-        return self._guests.launch(NODE, (ARGUMENTS, state), self.process.folder, environment)
+        return self._puppets.launch(NODE, (ARGUMENTS, state), self.process.folder, environment)
 
     def _finish(self) -> str:
         """End the running task. Return the line that replaces its outcome, or "" to keep the outcome."""
@@ -111,10 +111,10 @@ class _Node:
         self._task, self._finish_us = 0, None
 
     def close(self) -> None:
-        if self._guest is not None:
-            self._guest.close()
+        if self._puppet is not None:
+            self._puppet.close()
 
-    # --- requests of the guest ------------------------------------------------------------------------------
+    # --- requests of the puppet ------------------------------------------------------------------------------
 
     def _on_task_started(self, task: int) -> None:
         self._task = task
@@ -128,7 +128,7 @@ class _Node:
         self._boots.judged(self.process.machine, self._job_id, path, marked_us, is_accepted=is_accepted)
 
     def _on_restart(self, environment: dict[str, str], state: str) -> None:
-        assert self._guest is not None
+        assert self._puppet is not None
         self._world.counters.hit("node restarted itself")
         self._stop_task()
-        self._guest.replace(self._launch(environment, state))
+        self._puppet.replace(self._launch(environment, state))

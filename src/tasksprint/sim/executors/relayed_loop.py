@@ -1,4 +1,4 @@
-"""The event loop of an Executor in a guest. Its connections lead into the simulated network through `script_host`."""
+"""The event loop of an Executor in a puppet. Its connections lead into the simulated network through `script_host`."""
 
 import asyncio
 import itertools
@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.puppet import simulator
 from tasksprint.sim.lockstep.standard_library import seeded_hash
 
 _numbers = itertools.count(1)
@@ -61,7 +61,7 @@ def _on_event(number: int, name: str, *arguments: Any) -> None:
 
 
 class RelayedTransport(asyncio.Transport):
-    """The guest's end of a simulated connection."""
+    """The puppet's end of a simulated connection."""
 
     def __init__(self, loop: RelayedLoop) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""The simulated machine on which an Executor's script runs. It connects the script's guest to the simulated network."""
+"""The simulated machine on which an Executor's script runs. It connects that puppet to the simulated network."""
 
 import asyncio
 import errno
@@ -7,10 +7,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol, cast
 
-from tasksprint.sim.executors.guests import SCRIPT, Guests
+from tasksprint.sim.executors.puppets import SCRIPT, Puppets
 from tasksprint.sim.executors.script_setup import ScriptSetup
-from tasksprint.sim.lockstep.guest_process import GuestProcess
 from tasksprint.sim.lockstep.messages import Request
+from tasksprint.sim.lockstep.puppet_process import PuppetProcess
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Network
@@ -23,7 +23,7 @@ class ScriptContext(Protocol):
     network: Network
     addresses: dict[int, str]
     patience_ms: int
-    guests: Guests
+    puppets: Puppets
 
 
 class ScriptHost(Host):
@@ -40,7 +40,7 @@ class ScriptHost(Host):
         self.executors = 0  # The number of Executors that the script has created.
         self.entropy = ""  # The seed of the script's own random numbers. By default, it depends on the run's seed.
         self.preemption, self.clock_jump_us = 0.0, 0  # See `ScriptSetup`.
-        # The handlers of the guest's requests, by name. A scenario may add its own.
+        # The handlers of the puppet's requests, by name. A scenario may add its own.
         self.handlers: dict[str, Callable[..., None]] = {
             "connect": self._connect,
             "connection": lambda number, name, *arguments: self._relays[number].perform(name, *arguments),
@@ -52,7 +52,7 @@ class ScriptHost(Host):
             "warned": self.warnings.add,
         }
         self._cluster, self._command, self._environment = cluster, tuple(command), environment
-        self._guest: GuestProcess
+        self._puppet: PuppetProcess
         self._relays: dict[int, _Relay] = {}
         self._events: list[Request] = []
         self._timer_us: int | None = None
@@ -66,25 +66,25 @@ class ScriptHost(Host):
         )  # fmt: skip
 
     def begin(self) -> None:
-        guests = self._cluster.guests
-        launch = guests.launch(SCRIPT, (self.setup(),), self.folder, self._environment, self.entropy)
-        self._guest = guests.start(launch, "the script")
-        self._guest.end_input()
+        puppets = self._cluster.puppets
+        launch = puppets.launch(SCRIPT, (self.setup(),), self.folder, self._environment, self.entropy)
+        self._puppet = puppets.start(launch, "the script")
+        self._puppet.end_input()
         self._relays, self._events, self._timer_us, self._is_step_due = {}, [], None, False
         self._step()
 
     def forget(self) -> None:
-        self._guest.close()
+        self._puppet.close()
 
     def stacks(self) -> str:
         """Return where the script's threads are waiting, for the report of a script that does not end."""
         if not self.running:
             return ""
-        requests = self._guest.step(self.world.now_us, [("stacks",)])
+        requests = self._puppet.step(self.world.now_us, [("stacks",)])
         return "".join(request[1] for request in requests if request[0] == "stacks")
 
     def send(self, *event: Any) -> None:
-        """Pass an event to the guest in the next iteration of this machine's loop."""
+        """Pass an event to the puppet in the next iteration of this machine's loop."""
         self._events.append(event)
         self._step_soon()
 
@@ -94,19 +94,19 @@ class ScriptHost(Host):
             self.loop.outside(self._step)
 
     def _step(self) -> None:
-        guest, events = self._guest, self._events
+        puppet, events = self._puppet, self._events
         self._events, self._is_step_due = [], False
-        requests = guest.step(self.world.now_us, events)
-        self.stdout += guest.stdout.take()
-        self.stderr += guest.stderr.take()
+        requests = puppet.step(self.world.now_us, events)
+        self.stdout += puppet.stdout.take()
+        self.stderr += puppet.stderr.take()
         for name, *arguments in requests:
             self.handlers[name](*arguments)
-        if guest.exit_code is not None:
-            self.exit_code = guest.exit_code
-            self.exit(f"exit code {guest.exit_code}")
-        elif guest.wake_us is not None and guest.wake_us != self._timer_us:
-            self._timer_us = guest.wake_us
-            self.world.after(max(guest.wake_us - self.world.now_us, 0), self._expired, self.life, guest.wake_us)
+        if puppet.exit_code is not None:
+            self.exit_code = puppet.exit_code
+            self.exit(f"exit code {puppet.exit_code}")
+        elif puppet.wake_us is not None and puppet.wake_us != self._timer_us:
+            self._timer_us = puppet.wake_us
+            self.world.after(max(puppet.wake_us - self.world.now_us, 0), self._expired, self.life, puppet.wake_us)
 
     def _expired(self, life: int, wake_us: int) -> None:
         if (life, wake_us) == (self.life, self._timer_us):
@@ -139,12 +139,12 @@ class _Relay(asyncio.Protocol):
             self.connection_lost(error)
 
     def perform(self, name: str, *arguments: Any) -> None:
-        """Call a method of the simulated transport for the guest."""
+        """Call a method of the simulated transport for the puppet."""
         if name == "confirm_room":
             self._owes_room = True
             self._confirm_room()
         elif self._transport is None:
-            self._connecting.cancel()  # Before it is connected, the guest can only give up.
+            self._connecting.cancel()  # Before it is connected, the puppet can only give up.
         else:
             getattr(self._transport, name)(*arguments)
 

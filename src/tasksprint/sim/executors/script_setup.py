@@ -1,4 +1,4 @@
-"""What the simulator tells the guests that run a script and its calls."""
+"""What the simulator tells the puppets that run a script and its calls."""
 
 from typing import NamedTuple
 

@@ -1,7 +1,7 @@
-"""A process that imports the modules of guests once, and then forks a guest on each request.
+"""A process that imports the modules of puppets once, and then forks a puppet on each request.
 
 `python -m tasksprint.sim.lockstep.fork_server MODULE...` receives its requests on descriptor 3. The server runs none of
-the guests' code, so every guest starts from the same state, whatever ran before it.
+the puppets' code, so every puppet starts from the same state, whatever ran before it.
 """
 
 import gc
@@ -14,31 +14,31 @@ from multiprocessing.connection import Connection
 from multiprocessing.reduction import recv_handle
 
 from tasksprint.sim.lockstep import standard_library
-from tasksprint.sim.lockstep.guest import simulator
 from tasksprint.sim.lockstep.messages import Launch
+from tasksprint.sim.lockstep.puppet import simulator
 
 DESCRIPTOR = 3
 
 
 def serve(modules: list[str]) -> None:
-    """Fork a guest for each `Launch`, and end the guest for each process id, until the simulator disconnects."""
+    """Fork a puppet for each `Launch`, and end the puppet for each process id, until the simulator disconnects."""
     gc.disable()
     standard_library.install(simulator.time_us)
     for module in modules:
-        with suppress(Exception):  # The guest that needs the module imports it again, and reports the error.
+        with suppress(Exception):  # The puppet that needs the module imports it again, and reports the error.
             import_module(module)
     gc.freeze()
-    connection, guests = Connection(DESCRIPTOR), set()
+    connection, puppets = Connection(DESCRIPTOR), set()
     with suppress(EOFError, OSError):
         while True:
             request = connection.recv()
             if isinstance(request, Launch):
-                guests.add(pid := _fork(request, connection))
+                puppets.add(pid := _fork(request, connection))
                 connection.send(pid)
             else:
-                guests.remove(request)
+                puppets.remove(request)
                 connection.send(_end(request))
-    for pid in guests:
+    for pid in puppets:
         _end(pid)
 
 
@@ -55,13 +55,13 @@ def _fork(launch: Launch, connection: Connection) -> int:
         os.close(descriptor)
     os.set_inheritable(channel, False)
     channel_connection = Connection(channel)
-    # A copy of the channel in a forked child would hide the guest's exit from the simulator.
+    # A copy of the channel in a forked child would hide the puppet's exit from the simulator.
     os.register_at_fork(after_in_child=channel_connection.close)
     simulator.run(launch, channel_connection)
 
 
 def _end(pid: int) -> tuple[int, float]:
-    """Kill a guest and the processes that it has started. Return its exit code and its CPU time."""
+    """Kill a puppet and the processes that it has started. Return its exit code and its CPU time."""
     for kill in (os.killpg, os.kill):
         with suppress(ProcessLookupError, PermissionError):
             kill(pid, signal.SIGKILL)

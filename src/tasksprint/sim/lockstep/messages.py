@@ -1,18 +1,18 @@
-"""The messages between the simulator, the fork server and a guest."""
+"""The messages between the simulator, the fork server and a puppet."""
 
 from typing import Any, NamedTuple
 
 # A request to the other side: the name of one of its handlers, followed by the arguments.
 Request = tuple[Any, ...]
 
-# The variable with the virtual time at which a guest's machine has last booted.
+# The variable with the virtual time at which a puppet's machine has last booted.
 BOOTED_US = "SIMULATED_BOOTED_US"
 
 
 class Launch(NamedTuple):
-    """How to start a guest."""
+    """How to start a puppet."""
 
-    main: str  # The module whose function `main` the guest runs. It returns the exit code.
+    main: str  # The module whose function `main` the puppet runs. It returns the exit code.
     arguments: tuple[Any, ...]
     folder: str
     environment: dict[str, str]
@@ -25,14 +25,14 @@ class Launch(NamedTuple):
 
 
 class Step(NamedTuple):
-    """Lets a guest run."""
+    """Lets a puppet run."""
 
     now_us: int
     events: list[Request]
 
 
 class Blocked(NamedTuple):
-    """Reports that all threads of a guest are blocked."""
+    """Reports that all threads of a puppet are blocked."""
 
     wake_us: int | None  # The time at which the first timeout expires, if there is one.
     requests: list[Request]

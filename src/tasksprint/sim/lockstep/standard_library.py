@@ -102,7 +102,7 @@ def _after_fork() -> None:
 
 
 def seed(entropy: str, timing: str) -> None:
-    """Seed a new guest. `Launch` describes the arguments."""
+    """Seed a new puppet. `Launch` describes the arguments."""
     _main_entropy.seed(entropy)
     seed_global_generators(_main_entropy.getrandbits(64))
     for number, generator in enumerate((_other_entropy, _hashes, turns.random)):

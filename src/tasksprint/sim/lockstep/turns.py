@@ -1,4 +1,4 @@
-"""Runs the threads of a guest one at a time, in an order that a seed determines.
+"""Runs the threads of a puppet one at a time, in an order that a seed determines.
 
 A thread runs until it blocks, and then chooses the next thread among those that can continue. If there is none, it
 calls `idle`, which lets time pass.

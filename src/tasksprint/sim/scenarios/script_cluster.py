@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from random import Random
 
 from tasksprint.sim.executors.boots import Boots
-from tasksprint.sim.executors.guests import Guests
 from tasksprint.sim.executors.node_host import ExecutorPrograms
+from tasksprint.sim.executors.puppets import Puppets
 from tasksprint.sim.executors.script_host import ScriptHost
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
@@ -34,7 +34,7 @@ class ScriptCluster(SimulatedCluster):
         self.faults.per_mille, self.faults.rough_per_mille = 100, 100
         self.client_faults.per_mille = 150
         self.boots = Boots(world)
-        self.guests: Guests
+        self.puppets: Puppets
         self.script: ScriptHost
 
     def _count_coordinators(self) -> int:
@@ -42,20 +42,20 @@ class ScriptCluster(SimulatedCluster):
 
     def _prepare(self, patch: Patch) -> None:
         super()._prepare(patch)
-        self._prepare_guests(patch)
+        self._prepare_puppets(patch)
 
-    def _prepare_guests(self, patch: Patch) -> None:
-        self.guests = Guests(self.world, self.folder, patch.constants(), self.preloaded, self.plant)
+    def _prepare_puppets(self, patch: Patch) -> None:
+        self.puppets = Puppets(self.world, self.folder, patch.constants(), self.preloaded, self.plant)
         self.programs = ExecutorPrograms(
-            self.guests, self.boots, getattr(self, "programs", None), self.node_environment
+            self.puppets, self.boots, getattr(self, "programs", None), self.node_environment
         )
 
     def close(self) -> None:
         if hasattr(self, "script") and self.script.running:
             self.script.kill()
         super().close()
-        if hasattr(self, "guests"):
-            self.guests.close()
+        if hasattr(self, "puppets"):
+            self.puppets.close()
 
     def _start_under_faults(self, script: ScriptHost) -> None:
         """Start the script and the clients soon, and aim faults at their work."""

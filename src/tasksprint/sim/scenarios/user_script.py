@@ -115,7 +115,7 @@ class UserScriptCluster(ScriptCluster):
     def _prepare(self, patch: Patch) -> None:
         # Real machines rarely die so often that a call is suspected of killing them.
         patch.set(retries, "CLIENT_DEATHS", 1_000)
-        self._prepare_guests(patch)
+        self._prepare_puppets(patch)
 
     def add_client(self, *, start: bool = True) -> None:
         super().add_client(start=False)

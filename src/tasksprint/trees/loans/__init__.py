@@ -1,7 +1,7 @@
 """Sends a call the paths among its arguments that its machine lacks, at the moment at which it uses them.
 
     script                      observer                          worker
-    lender  <--- questions ---  borrower, cache  <--- offers ---  account
+    lender  <--- questions ---  borrower, cache  <--- offers ---  ledger
             ---- answers ---->                   ---- loans --->
 
 Before a call, the worker *offers* its observer the paths that the arguments name (`naming`). These are the *roots*. The

@@ -277,7 +277,7 @@ def pin(state: ClusterState, job: JobState, task: Task) -> None:
     """Mark the task's result as needed, and recompute it if it is lost."""
     task.pinned = True
     if result_locations.available(state, job, task):
-        result_locations.guard(state, job, task)
+        result_locations.protect(state, job, task)
     elif tasks.must_rerun(state, job, task):
         tasks.recompute(state, job, task)
 

@@ -98,14 +98,14 @@ def unmark_needed(client: Client, job: JobState, task: Task) -> None:
         needed_results.discard(task.number)
 
 
-def guard(state: ClusterState, job: JobState, task: Task) -> None:
+def protect(state: ClusterState, job: JobState, task: Task) -> None:
     """Mark the result as needed on each of its holders, so that the death of a holder triggers a check for loss."""
     for client_id in holders(state, job, task):
         mark_needed(state.clients[client_id], job, task)
 
 
-def unguard(state: ClusterState, job: JobState, task: Task) -> None:
-    """Remove the mark that `guard` put on each holder of a result, because the result is no longer needed."""
+def unprotect(state: ClusterState, job: JobState, task: Task) -> None:
+    """Remove the mark that `protect` put on each holder of a result, because the result is no longer needed."""
     for client_id in task.holders:
         client = state.clients.get(client_id)
         if client is not None:

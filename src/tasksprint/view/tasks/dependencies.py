@@ -175,7 +175,7 @@ def link(state: ClusterState, job: JobState, task: Task, inputs: Sequence[int]) 
             supplier.supply = result_locations.availability(state, job, supplier)
             state.backlog.notifying.pop((job.number, number), None)
             if supplier.supply is HERE:
-                result_locations.guard(state, job, supplier)
+                result_locations.protect(state, job, supplier)
         known = supply_seen_by(state, job, supplier, task.number)
         missing += known is HERE
         unsupplied += known is not NOBODY
@@ -193,7 +193,7 @@ def unlink(state: ClusterState, job: JobState, inputs: Sequence[int]) -> list[Ta
         supplier = job.tasks[number]
         supplier.needed -= 1
         if not supplier.wanted:
-            result_locations.unguard(state, job, supplier)
+            result_locations.unprotect(state, job, supplier)
             spare.append(supplier)
     return spare
 

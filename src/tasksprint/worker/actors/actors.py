@@ -9,8 +9,8 @@ An `async` call that only a later call can wake is *suspended*: its step ends wi
 reports its outcome. Nothing runs in between, so a replay suspends and wakes it at the same points. No state is saved
 while a call is suspended.
 
-A *leased* call comes from the script, and is no task (see `executor.actors.direct`). The node keeps its outcome, so
-that a step with the same call *adopts* it instead of running it again.
+A *direct* call comes from the script, and is no task (see `executor.actors.direct_calls`). The node keeps its outcome,
+so that a step with the same call *adopts* it instead of running it again.
 """
 
 import os
@@ -84,8 +84,8 @@ class Check:
         return " ".join(f"{method}:{found.hexdigest()[:8]}{error}" for method, found, error in self._runs)
 
 
-class _Leased(NamedTuple):
-    """The latest leased call."""
+class _Direct(NamedTuple):
+    """The latest direct call."""
 
     calls: list[list[Any]]
     before: str  # The object's token before the call,
@@ -111,7 +111,7 @@ class ActorNode:
         self._keeps_seeds = False
         self._work_s = 0.0  # The duration of the latest steps that have changed the object.
         self._is_cheap = True  # Whether the latest attempt to save the whole object has given a cheap state.
-        self._leased: _Leased | None = None
+        self._direct: _Direct | None = None
         self._needed_files = 0  # The last step that had changed files before the object was loaded.
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
@@ -123,7 +123,7 @@ class ActorNode:
         if op == steps.RESTORE:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
         if step.get("direct"):
-            return self._run_leased(step)
+            return self._run_direct(step)
         if op == steps.MAIL and "files" not in step:
             return {}
         if op == steps.MAIL:
@@ -167,12 +167,12 @@ class ActorNode:
     def _completed(self, step: Step, result: dict[str, Any]) -> dict[str, Any]:
         if step.get("saves"):
             result = self._with_state(result)
-        if not self._is_async:  # Otherwise the object may change between a leased call and its step.
+        if not self._is_async:  # Otherwise the object may change between a direct call and its step.
             result = result | {"direct": self._token}
         return result
 
-    def _run_leased(self, step: Step) -> dict[str, Any]:
-        """Return the result of a leased call if the script may give its answer, and otherwise nothing."""
+    def _run_direct(self, step: Step) -> dict[str, Any]:
+        """Return the result of a direct call if the script may give its answer, and otherwise nothing."""
         token, node = step["token"], self._node
         if token != self._token or not token:
             return {}
@@ -182,10 +182,10 @@ class ActorNode:
             make = partial(node.piece, kind, pickled, buffers, name)
             return make() if blobs.is_small(pickled, buffers) else make  # Only a task has a directory for files.
 
-        self._leased, self._node = None, node._replace(piece=piece)
+        self._direct, self._node = None, node._replace(piece=piece)
         try:
             result = self._run_calls(step, False)
-            self._leased = _Leased(step["calls"], token, self._token, result)
+            self._direct = _Direct(step["calls"], token, self._token, result)
             if node.worker.directory is not None and node.worker.directory.has_changes():
                 return {}  # Only a step returns files.
             result = self._completed(step, result)
@@ -197,11 +197,11 @@ class ActorNode:
         return {key: result[key] for key in ("value", "took_s", "direct", "state") if key in result}
 
     def _adopt(self, step: Step, token: str) -> dict[str, Any] | None:
-        """Return the result that the step's call has had as a leased call, or None if it has yet to run."""
-        leased = self._leased
-        if leased is None or (leased.calls, leased.before, leased.after) != (step.get("calls"), token, self._token):
+        """Return the result that the step's call has had as a direct call, or None if it has yet to run."""
+        direct = self._direct
+        if direct is None or (direct.calls, direct.before, direct.after) != (step.get("calls"), token, self._token):
             return None
-        self._leased, result = None, leased.result
+        self._direct, result = None, direct.result
         if callable(result["value"]):
             result["value"] = result["value"]()
         if step["op"] == steps.CHANGE:  # A replay of the step must arrive at the same token.

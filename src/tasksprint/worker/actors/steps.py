@@ -58,7 +58,7 @@ class Step(TypedDict, total=False):
     if_cheap: bool  # or else is within `cheap_bytes`. See `ActorNode._limit_bytes`.
     files: Blob  # Legacy: for MAIL, the pickled files to write,
     collects: bool  # and whether to wait for letters.
-    token: str  # For RESTORE, the token of the state. For a leased call, that which the object must have.
+    token: str  # For RESTORE, the token of the state. For a direct call, that which the object must have.
     state: str  # For RESTORE, the pickled object.
     position: int  # For TAKE, the number of items that the caller has received.
     fingerprint: str  # For TAKE, the fingerprint of those items.

@@ -19,7 +19,7 @@ class ScriptLoggers:
     """The loggers that the script has configured."""
 
     def __init__(self) -> None:
-        self.is_guarding = False  # Whether there are such loggers, and no import is already inside `kept`.
+        self.is_protecting = False  # Whether there are such loggers, and no import is already inside `kept`.
         self._forwards = False
         self._of_imports: list[Any] = []  # The handlers that the script's modules have added.
         # The attributes that each logger has got, and the handler that forwards its records, or None.
@@ -41,7 +41,7 @@ class ScriptLoggers:
             return
         import logging
 
-        manager, waiting, self.is_guarding = logging.Logger.manager, dict(states), True
+        manager, waiting, self.is_protecting = logging.Logger.manager, dict(states), True
         get_logger, self._forwards = manager.getLogger, make_handler is not None
 
         def configured(name: str) -> logging.Logger:
@@ -75,7 +75,7 @@ class ScriptLoggers:
             if self._forwards:  # Hide this worker's own handlers, which `basicConfig(force=True)` would close.
                 logger.handlers = [each for each in logger.handlers if each is forwarder or each in self._of_imports]
         disabled_level, disabled = logging.root.manager.disable, {each for each in named_loggers() if each.disabled}
-        self.is_guarding = False
+        self.is_protecting = False
         try:
             yield
         finally:
@@ -87,7 +87,7 @@ class ScriptLoggers:
                 if self._forwards:
                     logger.handlers = self._merged(handlers, logger.handlers, forwarder)
             logging.disable(disabled_level)  # This also clears the caches.
-            self.is_guarding = True
+            self.is_protecting = True
 
     def _merged(self, before: list[Any], after: list[Any], forwarder: Any) -> list[Any]:
         """Return a logger's handlers after an import, which can remove only those of other imports."""

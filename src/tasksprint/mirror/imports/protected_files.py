@@ -43,7 +43,7 @@ class _Diverted(NamedTuple):
     reason: str
 
 
-class GuardedFiles:
+class ProtectedFiles:
     def __init__(self, *, has_calls: bool = True) -> None:
         """Without `has_calls`, nothing runs `check`, so an import must not leave a diverted file open."""
         self._has_calls = has_calls
@@ -55,8 +55,8 @@ class GuardedFiles:
         self._patches = ExitStack()
 
     @contextmanager
-    def guarding(self) -> Iterator[None]:
-        """Guard the files while this thread makes an import in the block. Raises RuntimeError."""
+    def protecting(self) -> Iterator[None]:
+        """Protect the files while this thread makes an import in the block. Raises RuntimeError."""
         if self._thread:
             yield
             return
@@ -126,10 +126,10 @@ class GuardedFiles:
         yield
         self._patch(sys.modules[name], "connect", self._connect)
 
-    def _patch(self, module: Any, name: str, guarded: Callable[..., Any]) -> None:
+    def _patch(self, module: Any, name: str, protected: Callable[..., Any]) -> None:
         def call(real: Any, /, *arguments: Any, **options: Any) -> Any:
-            is_guarded = threading.get_ident() == self._thread and _importer() is not None
-            return guarded(real, *arguments, **options) if is_guarded else real(*arguments, **options)
+            is_protected = threading.get_ident() == self._thread and _importer() is not None
+            return protected(real, *arguments, **options) if is_protected else real(*arguments, **options)
 
         def restore() -> None:
             if getattr(module, name) is patch:  # Otherwise the import has installed a patch of its own.

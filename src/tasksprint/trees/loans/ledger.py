@@ -1,4 +1,4 @@
-"""A worker's own account of its loans: what it offers the observer, what that has added, and what has to go again."""
+"""A worker's own ledger of its loans: what it offers the observer, what that has added, and what has to go again."""
 
 import os
 import stat
@@ -21,7 +21,7 @@ GLANCE_OBJECTS, GLANCE_ITEMS = 2_000, 64
 LENDABLE = (entries.HOME, entries.TOO_LARGE, entries.FURTHER, entries.NO_ROOM, entries.NOT_LISTED, entries.LENT)
 
 
-class Account:
+class Ledger:
     def __init__(self, scope: Scope, copy: PrivateCopy, cache: Cache, *, may_mount: bool) -> None:
         self._scope, self._copy, self.cache, self.may_mount = scope, copy, cache, may_mount
         self._keys: set[str] = set()

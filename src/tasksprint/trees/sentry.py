@@ -18,7 +18,7 @@ from tasksprint.observer.places import BeforeUsing, Places
 from tasksprint.trees import entries, same_path
 from tasksprint.trees.comparison import APPENDED, READ, REWRITTEN, UPDATED, WRITTEN
 from tasksprint.trees.entries import DIRECTORY, FILE
-from tasksprint.trees.loans.account import Account
+from tasksprint.trees.loans.ledger import Ledger
 from tasksprint.trees.loans.messages import decode_loan
 from tasksprint.trees.misses import Misses
 from tasksprint.trees.paths_in_values import absolute_paths_in, texts_in
@@ -42,8 +42,8 @@ class Unavailable(RuntimeError):
         return RuntimeError, self.args, {refusals.MARK: True}
 
 
-class Guard:
-    """The guard of one copy. It acts between `resume` and `pause`, once the process is observed."""
+class Sentry:
+    """The sentry of one copy. It acts between `resume` and `pause`, once the process is observed."""
 
     def __init__(self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], *, is_overlay: bool) -> None:
         self._scope, self._copy, self._mounted, self._is_overlay = scope, copy, mounted, is_overlay
@@ -54,7 +54,7 @@ class Guard:
         self.misses = Misses(scope, copy.prefix.__add__, self._reason_above)
         # The observer calls this with each path of the tree that is about to be written, and the note for it.
         self.on_written: Callable[[str, int], None] | None = None
-        self.loans: Account | None = None
+        self.loans: Ledger | None = None
         self._feed: Feed | None = None
         self._is_view = False
         self._violation = self._lasting_violation = ""  # The latter is that of an import or of the initializer.

@@ -1,4 +1,4 @@
-"""Runs the production node of an Executor in a guest. `node_host` is the other side."""
+"""Runs the production node of an Executor in a puppet. `node_host` is the other side."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from tasksprint.sdk import __main__ as sdk
 from tasksprint.sdk import inheritance, node_loop, restarting
 from tasksprint.sim.executors.script_setup import CLOCK_ERROR_US, OTHER_NAMES
 from tasksprint.sim.lockstep import standard_library
-from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.puppet import simulator
 from tasksprint.sim.lockstep.turns import turns
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.trees.recognition import Recognition
@@ -67,6 +67,6 @@ def _reporting(sees: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _restart(environment: Mapping[str, str], state: Any) -> None:
-    """Ask for a new guest, because a new interpreter would run in real time."""
+    """Ask for a new puppet, because a new interpreter would run in real time."""
     simulator.send("restart", dict(environment), json.dumps(state))
     turns.wait_until(lambda: False)

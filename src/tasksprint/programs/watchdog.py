@@ -10,7 +10,7 @@ import signal
 import time
 
 
-def guard(descriptor: int) -> None:
+def watchdog(descriptor: int) -> None:
     """Read lines of `GROUP SECONDS` from `descriptor`, and enforce these deadlines until the end of the input.
 
     SECONDS is a time on the monotonic clock, or 0 to remove the deadline of the process group GROUP.
@@ -40,4 +40,4 @@ def guard(descriptor: int) -> None:
 
 
 if __name__ == "__main__":
-    guard(0)
+    watchdog(0)

@@ -16,7 +16,7 @@ from tasksprint.wire.results import Result
 REMEMBERED = 1_024  # The number of announcements per connection that are compared with later fetches.
 
 
-class Follower(Struct):
+class Subscriber(Struct):
     """A caller that follows a job, on one connection."""
 
     job_id: str

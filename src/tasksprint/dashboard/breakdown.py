@@ -81,7 +81,7 @@ class StageStats:
 
 
 @dataclass(slots=True)
-class Account:
+class Breakdown:
     """The breakdown of a job's slot time."""
 
     slots: int
@@ -100,14 +100,14 @@ class Account:
         return self.seconds[kind] / (sum(self.seconds.values()) or 1.0)
 
 
-def account_of(timeline: Timeline) -> Account:
+def breakdown_of(timeline: Timeline) -> Breakdown:
     began_s, ended_s = timeline.span_s
     machines = [*timeline.machines, *(each for each in timeline.unused if each.started_s < ended_s)]
     sizes = [machine.slots or _slots_used(machine) for machine in machines]
     retried = _retried(timeline)
-    account = Account(sum(sizes), ended_s - began_s)
-    account.columns = [dict.fromkeys(KINDS, 0.0) for _ in range(COLUMNS)]
-    width_s = account.span_s / COLUMNS or 1.0
+    breakdown = Breakdown(sum(sizes), ended_s - began_s)
+    breakdown.columns = [dict.fromkeys(KINDS, 0.0) for _ in range(COLUMNS)]
+    width_s = breakdown.span_s / COLUMNS or 1.0
     runs = [(task.began_s, task.ended_s) for machine in timeline.machines for task in machine.tasks]
     elsewhere = {
         "anywhere": _merged([*runs, *((began_s, died_s) for died_s, _ in timeline.outages)]),  # Its runs are unknown.
@@ -119,14 +119,14 @@ def account_of(timeline: Timeline) -> Account:
         computed_s = present_s = 0.0
         for since, until, kind, count in _shares(machine, slots, (began_s, ended_s), elsewhere, retried):
             present_s += count * (until - since)
-            account.seconds[kind] += count * (until - since)
+            breakdown.seconds[kind] += count * (until - since)
             computed_s += count * (until - since) if kind == "computing" else 0.0
             for column, part_s in _columns(since - began_s, until - began_s, width_s):
-                account.columns[column][kind] += count * part_s
-        account.machines.append((machine, slots, computed_s / (present_s or 1.0)))
-    account.stages = sorted(_stages(timeline, retried), key=lambda stage: -stage.total_s)
-    account.advice = list(_advice(timeline, account))
-    return account
+                breakdown.columns[column][kind] += count * part_s
+        breakdown.machines.append((machine, slots, computed_s / (present_s or 1.0)))
+    breakdown.stages = sorted(_stages(timeline, retried), key=lambda stage: -stage.total_s)
+    breakdown.advice = list(_advice(timeline, breakdown))
+    return breakdown
 
 
 def _retried(timeline: Timeline) -> set[tuple[int, int]]:
@@ -288,7 +288,7 @@ def _call_s(task: Span) -> float:
     return (task.ended_s - task.began_s) / (task.calls or 1)
 
 
-def _advice(timeline: Timeline, account: Account) -> Iterator[str]:
+def _advice(timeline: Timeline, breakdown: Breakdown) -> Iterator[str]:
     """Yield suggestions for making the job faster, starting with the categories that wasted the most slot time."""
     noun = timeline.noun
     rules = {
@@ -306,39 +306,39 @@ def _advice(timeline: Timeline, account: Account) -> Iterator[str]:
         "coordination": "The whole cluster is idle between {noun}s. Start {noun}s before the previous ones have ended, "
         "or put more work into each.",
         "nothing": "There are too few concurrent {noun}s for these slots. Split the work into more {noun}s"
-        + (", or use fewer machines." if _has_spare_machine(timeline, account) else "."),
+        + (", or use fewer machines." if _has_spare_machine(timeline, breakdown) else "."),
     }
-    costs = sorted(rules, key=lambda kind: -account.seconds[kind])
+    costs = sorted(rules, key=lambda kind: -breakdown.seconds[kind])
     for kind in costs:
-        if account.part(kind) >= 0.05:
-            yield f"{account.part(kind):.0%} of the time: {KINDS[kind]}. {rules[kind]}".format(noun=noun)
+        if breakdown.part(kind) >= 0.05:
+            yield f"{breakdown.part(kind):.0%} of the time: {KINDS[kind]}. {rules[kind]}".format(noun=noun)
     for reason in dict.fromkeys(wait.reason for wait in timeline.waits if wait.reason):
         yield f'The cluster gave this reason for a wait: "A call {reason}".'
-    yield from _tail(timeline, account)
+    yield from _tail(timeline, breakdown)
     tasks = list(_users_tasks(timeline))
     if tasks and statistics.fmean(task.ended_s - task.began_s for task in tasks) < SHORT_S:
-        mean_s = sum(stage.total_s for stage in account.stages) / sum(task.calls for task in tasks)
+        mean_s = sum(stage.total_s for stage in breakdown.stages) / sum(task.calls for task in tasks)
         yield f"A {noun} takes {mean_s * 1_000:.1f} ms on average. Put more work into each."
     yield from _slow_machines(timeline)
-    if account.part("computing") > 0.85:
+    if breakdown.part("computing") > 0.85:
         yield (
-            f"{account.part('computing'):.0%} of the time was spent in {noun}s: only faster {noun}s or more machines "
+            f"{breakdown.part('computing'):.0%} of the time was spent in {noun}s: only faster {noun}s or more machines "
             "would help."
         )
 
 
-def _has_spare_machine(timeline: Timeline, account: Account) -> bool:
+def _has_spare_machine(timeline: Timeline, breakdown: Breakdown) -> bool:
     """Return whether the other machines would have had room for all tasks at every moment."""
     tasks = list(_users_tasks(timeline))
     changes = sorted(pair for task in tasks for pair in ((task.began_s, task.cores), (task.ended_s, -task.cores)))
     peak = max(itertools.accumulate(change for _, change in changes), default=0)
-    return not timeline.gaps and any(0 < peak <= account.slots - slots for _, slots, _ in account.machines)
+    return not timeline.gaps and any(0 < peak <= breakdown.slots - slots for _, slots, _ in breakdown.machines)
 
 
-def _tail(timeline: Timeline, account: Account) -> Iterator[str]:
+def _tail(timeline: Timeline, breakdown: Breakdown) -> Iterator[str]:
     """Yield a suggestion that names the last task, if most slots were idle at the end of the job."""
     empty = 0
-    for column in reversed(account.columns):
+    for column in reversed(breakdown.columns):
         explained = ("computing", "lost", "retried", "stopped", "outage", "script", "machine")
         if sum(column[kind] for kind in explained) > sum(column.values()) / 2:
             break
@@ -347,7 +347,7 @@ def _tail(timeline: Timeline, account: Account) -> Iterator[str]:
     if TAIL <= empty / COLUMNS < 0.9 and last is not None:
         what = f"task {last.task} ({last.name})" if timeline.noun == "task" else f"a call of {task_title(last.name)}"
         yield (
-            f"In the last {empty / COLUMNS * account.span_s:.1f} s most slots were idle. The last to end was "
+            f"In the last {empty / COLUMNS * breakdown.span_s:.1f} s most slots were idle. The last to end was "
             f"{what}, which took {_call_s(last):.1f} s: start long {timeline.noun}s first."
         )
 

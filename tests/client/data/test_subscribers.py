@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from tests.client.harness import JOB_ID, assign
 
-from tasksprint.client.data.followers import Follower
+from tasksprint.client.data.subscribers import Subscriber
 from tasksprint.limits import ANNOUNCED_BYTES
 from tasksprint.submitter import caller_results
 from tasksprint.submitter.caller_results import AnnouncedResults
@@ -34,18 +34,18 @@ def caller():
 
 @pytest.mark.parametrize(("keys", "size"), [(("raised",), 4), (("value",), ANNOUNCED_BYTES + 1)])
 def test_a_result_that_is_unwanted_or_large_is_not_announced(keys, size):
-    assert Follower(JOB_ID, "value").announce(assign(1, keys=keys), made(size)) is None
+    assert Subscriber(JOB_ID, "value").announce(assign(1, keys=keys), made(size)) is None
 
 
 def test_a_request_that_crosses_an_announcement_is_answered_by_it():
     async def story():
-        (fetcher, results, sent), follower = caller(), Follower(JOB_ID, "value")
-        announcement = follower.announce(assign(1, keys=("value",)), made())
+        (fetcher, results, sent), subscriber = caller(), Subscriber(JOB_ID, "value")
+        announcement = subscriber.announce(assign(1, keys=("value",)), made())
         to = Destination(None, 100, follows=True)
         fetch = asyncio.create_task(fetch_from(fetcher, "client", JOB_ID, 1, 1, "value", to))
         await asyncio.sleep(0)
-        assert not follower.has_crossed(wire.Fetch(9, JOB_ID, 1, 1, "value", announcements=1))
-        assert follower.has_crossed(wire.decode_to_supplier(sent.pop()))
+        assert not subscriber.has_crossed(wire.Fetch(9, JOB_ID, 1, 1, "value", announcements=1))
+        assert subscriber.has_crossed(wire.decode_to_supplier(sent.pop()))
         for message in (announcement, data_of(announcement)):
             fetcher.handle_message("client", message)
         assert (await fetch).value == b"data"
@@ -57,9 +57,9 @@ def test_a_request_that_crosses_an_announcement_is_answered_by_it():
 
 def test_the_oldest_unclaimed_results_are_dropped(monkeypatch):
     async def story():
-        (fetcher, results, _), follower = caller(), Follower(JOB_ID, "value")
+        (fetcher, results, _), subscriber = caller(), Subscriber(JOB_ID, "value")
         for task in (1, 2, 3):
-            announcement = follower.announce(assign(task, keys=("value",)), made())
+            announcement = subscriber.announce(assign(task, keys=("value",)), made())
             for message in (announcement, data_of(announcement)):
                 fetcher.handle_message("client", message)
         assert results.take(1, 1, "value") is None

@@ -2,7 +2,7 @@
 
 Normally the kernel kills only the largest program, and this module is not needed. But with `memory.oom.group`, which
 Kubernetes sets, the kernel kills the whole container. A task's `memory` option prevents that only in part, because it
-limits each process separately and does not cover shared memory. So `MemoryGuard` polls the group's memory usage, more
+limits each process separately and does not cover shared memory. So `MemoryWatch` polls the group's memory usage, more
 often as the usage nears the limit. A program that allocates very quickly can still reach the limit first.
 """
 
@@ -19,8 +19,8 @@ CHECK_MIN_S, CHECK_MAX_S = 0.01, 1.0
 RELEASE_S = 0.1  # The time that a killed program's child processes get to release their memory.
 
 
-class Guarded(Protocol):
-    """A program that `MemoryGuard` may kill to free memory."""
+class Killable(Protocol):
+    """A program that `MemoryWatch` may kill to free memory."""
 
     exit_code: int | None
     trouble: str
@@ -34,12 +34,12 @@ class Guarded(Protocol):
 def reserve(limit: MemoryLimit) -> int:
     """Return how many bytes of a cgroup's memory limit are withheld from tasks.
 
-    Half of this reserve is for the daemon. The other half is the safety margin at which `MemoryGuard` kills a program.
+    Half of this reserve is for the daemon. The other half is the safety margin at which `MemoryWatch` kills a program.
     """
     return min(limit.size // 4, RESERVE_MAX) if limit.kills_all else 0
 
 
-class MemoryGuard:
+class MemoryWatch:
     """Kills one of a daemon's programs when the cgroup is about to run out of memory.
 
     It does nothing unless reaching the memory limit would kill all processes in the group, including the daemon.
@@ -47,11 +47,11 @@ class MemoryGuard:
 
     def __init__(self) -> None:
         self._limit = next((limit for limit in memory_limits() if limit.kills_all), None)
-        self._programs: list[Guarded] = []
-        self._victim: Guarded | None = None
+        self._programs: list[Killable] = []
+        self._victim: Killable | None = None
         self._timer: asyncio.TimerHandle | None = None
 
-    def add(self, program: Guarded) -> None:
+    def add(self, program: Killable) -> None:
         """Watch a program until it exits."""
         if self._limit is not None:
             self._programs.append(program)

@@ -1,4 +1,4 @@
-"""*Standbys*: the processes of a coordinator and a client, which import their modules before their arguments are known.
+"""*Early daemons*: a coordinator and a client that import their modules before their arguments are known.
 
 The client's process imports what both need, and then forks the coordinator's, which the script adopts. Each then reads
 one line of JSON from its standard input, with its arguments, its working directory and further variables. If that input
@@ -22,7 +22,7 @@ from tasksprint.programs.fork_server import ForkedProcess
 from tasksprint.programs.inherited import clean_environment, no_core_dumps
 from tasksprint.sdk import inheritance
 
-OPTION = "--standby="  # The descriptors of the coordinator's standard streams follow.
+OPTION = "--early="  # The descriptors of the coordinator's standard streams follow.
 FOLDER = "/dev"  # Python imports from the working directory, and this one has no modules.
 ROOM_BYTES = 400  # The process list can show later arguments only in the place of the first ones.
 ANSWER_S = 30.0
@@ -30,7 +30,7 @@ ANSWER_S = 30.0
 Process = subprocess.Popen[bytes] | ForkedProcess
 
 
-class Standbys:
+class EarlyDaemons:
     """The script's end. It must be stopped, whether or not its processes have been taken."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
@@ -61,7 +61,7 @@ class Standbys:
             self._adoption = ours.pop_all()
 
     def take(self, command: Sequence[str], folder: str, variables: Mapping[str, str]) -> Process | None:
-        """Make a standby run this command, and return it. Return None unless one has started as a new process would."""
+        """Make one of them run this command, and return it, or None unless it has started as a new process would."""
         self._adopt()
         program, words = command[: len(self._command)], command[len(self._command) :]
         if (process := self._waiting.pop(words[0], None)) is None:
@@ -96,14 +96,14 @@ class Standbys:
                     self._waiting["coordinator"] = ForkedProcess(pid, FileIO(self._link.detach(), "w"), *outputs)
 
 
-of_command: Standbys | None = None
+of_command: EarlyDaemons | None = None
 
 
 @contextmanager
 def for_command() -> Iterator[None]:
-    """Keep standbys in `of_command`, for the local cluster that a command is about to start."""
+    """Keep early daemons in `of_command`, for the local cluster that a command is about to start."""
     global of_command
-    of_command = Standbys({}) if sys.platform == "linux" else None
+    of_command = EarlyDaemons({}) if sys.platform == "linux" else None
     try:
         yield
     finally:
@@ -118,7 +118,7 @@ def _end(process: Process) -> None:
         stream.close()
 
 
-# --- In the standbys ---
+# --- In the early daemons ---
 
 
 def fork_coordinator() -> bool:

@@ -2,17 +2,17 @@
 
 They need no range (`executor.ranges`), because the actor's placement has reserved its node.
 
-The actors of an unnamed Executor end with the script, so the script can be their record. A *leased* call returns its
+The actors of an unnamed Executor end with the script, so the script can be their record. A *direct* call returns its
 outcome together with the object's new state, and the script keeps that state before it gives the answer. That is the
 moment at which the call takes effect, because the object in a node is only a cache: a node runs a call only if its
 object has the token that the script names.
 
 The log takes over whenever anything else is needed. The script first logs the state that it has kept, and then sends
-steps as usual. So it does if a leased call has no answer after PATIENCE_S, or one that is too large. A node that has
+steps as usual. So it does if a direct call has no answer after PATIENCE_S, or one that is too large. A node that has
 already run the call gives the step its outcome, and any other starts from the logged state. Failures, drains and long
 calls are thus all left to the cluster.
 
-The change between the two ways costs a task, so it takes a run of single calls before calls are leased.
+The change between the two ways costs a task, so it takes a run of single calls before calls are direct.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from tasksprint.executor.runtime.task_builder import STEP_PREFIX
 from tasksprint.limits import NAME_CHARS
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.vocabulary import Restart
-from tasksprint.wire.leases import LeasedCall, LeaseReply
+from tasksprint.wire.direct_calls import DirectCall, DirectReply
 from tasksprint.worker.actors import steps
 
 QUICK_S = 0.01  # The log adds little to a longer call.
@@ -56,14 +56,14 @@ class Streak:
         self.length, self._needed = 0, min(4 * self._needed, STREAK_MAX)
 
 
-class LeasedCalls:
-    """The leased calls of one actor. It belongs to the session's thread."""
+class DirectCalls:
+    """The direct calls of one actor. It belongs to the session's thread."""
 
     def __init__(self, actor: Resident, queue: WaitingCalls) -> None:
         self._actor, self._queue = actor, queue
         self.call: MethodCall | None = None  # The call that is under way. It stays first in the queue.
         self._token = ""  # The token of the object after the latest call.
-        self._state = ""  # The object's state, if leased calls have changed it since the latest step.
+        self._state = ""  # The object's state, if direct calls have changed it since the latest step.
         self._logged = 0, "", ""  # The task, the token and the state of the latest step from `take_state`.
         self._host = "", ""  # The id and the address of the actor's client.
         self._streak = Streak()
@@ -87,11 +87,11 @@ class LeasedCalls:
     def send(self, call: MethodCall, row: list[Any]) -> None:
         actor, thread = self._actor, self._actor.residents.thread
         step = steps.Step(op=call.op, calls=[row], direct=True, token=self._token, saves=call.op == steps.CHANGE)
-        self.call, call.was_leased = call, True
+        self.call, call.was_direct = call, True
         channels, arguments = actor.residents.job.channels, msgspec.json.encode({"step": step})
         serial = actor.residents.replies.expect(partial(self._receive, call, self._host))
         name, latest = f"{STEP_PREFIX}{call.name}"[:NAME_CHARS], actor.sent.calls.next_task - 1
-        request = LeasedCall(
+        request = DirectCall(
             actor.sent.calls.job_id, serial, latest, name, arguments, actor=actor.number, number=call.number
         )
         channels.send(self._host[0], request, self._host[1])
@@ -118,14 +118,14 @@ class LeasedCalls:
             self._timer.cancel()
 
     def stop(self, call: MethodCall) -> None:
-        """End a leased call that may still be running, and hold up the steps."""
+        """End a direct call that may still be running, and hold up the steps."""
         actor = self._actor
         if call is self.call:
             self.forget()
         task = actor.tasks.stop(actor.sent.calls.next_task, actor.number, call.number)
         actor.residents.job.start(task, lambda end: actor.residents.release(end.task))
 
-    def _receive(self, call: MethodCall, host: tuple[str, str], reply: LeaseReply) -> None:
+    def _receive(self, call: MethodCall, host: tuple[str, str], reply: DirectReply) -> None:
         if reply.crash and not (call.is_killed or self._actor.error):
             self._actor.residents.job.restarts.add(call, Restart(0, 0, "crash", reply.crash, 0, *host))
         if call is not self.call or not reply.values:

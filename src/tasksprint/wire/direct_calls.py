@@ -1,6 +1,6 @@
 """The messages with which a script sends an actor's quick calls straight to its client, past the log.
 
-They travel over the channel to that client (`wire.channel`). `executor.actors.leased_calls` explains the protocol.
+They travel over the channel to that client (`wire.channel`). `executor.actors.direct_calls` explains the protocol.
 """
 
 from typing import Annotated
@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from tasksprint.wire.membership import Text, WireMessage
 
-# The name of a step that ends an actor's leased call is this, followed by the call's number.
+# The name of a step that ends an actor's direct call is this, followed by the call's number.
 STOP_PREFIX = "actor (stop) "
 Number = Annotated[int, Meta(ge=0, le=1 << 53)]
 
@@ -19,7 +19,7 @@ def task_number(serial: int) -> int:
     return 4_000_000_000 + serial % 200_000_000
 
 
-class LeasedCall(WireMessage, tag="leased_call", frozen=True, gc=False):
+class DirectCall(WireMessage, tag="leased_call", frozen=True, gc=False):
     """Asks a client to run a call of an actor."""
 
     job_id: Text
@@ -32,7 +32,7 @@ class LeasedCall(WireMessage, tag="leased_call", frozen=True, gc=False):
     number: Number = 0  # The task number under which the actor's node runs the call.
 
 
-class LeaseReply(WireMessage, tag="lease_reply", frozen=True, gc=False):
+class DirectReply(WireMessage, tag="lease_reply", frozen=True, gc=False):
     """The outcome of a call."""
 
     serial: Number

@@ -1,4 +1,4 @@
-"""The simulator's handle on a guest, and on the fork servers that start guests."""
+"""The simulator's handle on a puppet, and on the fork servers that start puppets."""
 
 import atexit
 import os
@@ -18,7 +18,7 @@ from tasksprint.sim.runtime.world import Violation
 
 SERVER = "tasksprint.sim.lockstep.fork_server"
 SERVER_DESCRIPTOR = 3
-# A guest that neither answers nor uses the CPU for this long, in real time, is blocked on something that the simulator
+# A puppet that neither answers nor uses the CPU for this long, in real time, is blocked on something that the simulator
 # does not control.
 STUCK_S = 20.0
 
@@ -26,7 +26,7 @@ STUCK_S = 20.0
 class ForkServer:
     """A running fork server."""
 
-    guest_cpu_s = 0.0  # The CPU time of all guests that have ended, whichever server forked them.
+    puppet_cpu_s = 0.0  # The CPU time of all puppets that have ended, whichever server forked them.
 
     def __init__(self, modules: Sequence[str]) -> None:
         self._connection, theirs = Pipe()
@@ -39,17 +39,17 @@ class ForkServer:
             self._pid = os.posix_spawn(sys.executable, command, environment, file_actions=actions, setpgroup=0)
 
     def fork(self, launch: Launch, descriptors: Sequence[int]) -> int:
-        """Start a guest with these descriptors as its stdin, stdout, stderr and channel, and return its process id."""
+        """Start a puppet with these descriptors as its stdin, stdout, stderr and channel, and return its process id."""
         self._connection.send(launch)
         for descriptor in descriptors:
             send_handle(self._connection, descriptor, self._pid)
         return int(self._connection.recv())
 
     def end(self, pid: int) -> int:
-        """Kill a guest unless it has exited, and return its exit code."""
+        """Kill a puppet unless it has exited, and return its exit code."""
         self._connection.send(pid)
         code, cpu_s = self._connection.recv()
-        ForkServer.guest_cpu_s += cpu_s
+        ForkServer.puppet_cpu_s += cpu_s
         return int(code)
 
     def close(self) -> None:
@@ -85,28 +85,28 @@ os.register_at_fork(after_in_child=_servers.clear)
 
 
 class Output:
-    """A guest's stdout or stderr. It is a file, so writing never blocks, and a crash loses nothing."""
+    """A puppet's stdout or stderr. It is a file, so writing never blocks, and a crash loses nothing."""
 
     def __init__(self) -> None:
         self.file = tempfile.TemporaryFile("a+b", buffering=0)
         self._offset = 0
 
     def take(self) -> bytes:
-        """Return what the guest has written since the last call."""
+        """Return what the puppet has written since the last call."""
         size = os.fstat(self.file.fileno()).st_size - self._offset
         data = os.pread(self.file.fileno(), size, self._offset) if size > 0 else b""
         self._offset += len(data)
         return data
 
 
-class GuestProcess:
+class PuppetProcess:
     """A real process that runs only inside `step`. Its owner must call `close`."""
 
     def __init__(self, server: ForkServer, launch: Launch, name: str) -> None:
         self.name = name
         self.stdout, self.stderr = Output(), Output()
         self.exit_code: int | None = None
-        self.wake_us: int | None = None  # The time at which the guest needs its next step, even without events.
+        self.wake_us: int | None = None  # The time at which the puppet needs its next step, even without events.
         self._server = server
         self._stdin_reader, self._stdin = os.pipe()
         os.set_blocking(self._stdin, False)
@@ -123,7 +123,7 @@ class GuestProcess:
         self._receive()
 
     def replace(self, launch: Launch) -> None:
-        """Replace the guest by a new one with the same standard streams, as `exec` would."""
+        """Replace the puppet by a new one with the same standard streams, as `exec` would."""
         self._end()
         self._start(launch)
 
@@ -134,11 +134,11 @@ class GuestProcess:
         self._input_ends = True
 
     def step(self, now_us: int, events: Sequence[Request] = ()) -> list[Request]:
-        """Let the guest run until all its threads are blocked or it exits, and return its requests."""
+        """Let the puppet run until all its threads are blocked or it exits, and return its requests."""
         requests: list[Request] = []
         self._feed()
         while self.exit_code is None:
-            with suppress(OSError):  # The guest has exited, which `_receive` finds out.
+            with suppress(OSError):  # The puppet has exited, which `_receive` finds out.
                 self._channel.send(Step(now_us, list(events)))
             requests += self._receive()
             if not self._feed():
@@ -147,7 +147,7 @@ class GuestProcess:
         return requests
 
     def _feed(self) -> bool:
-        """Move as much input into the pipe as fits, and return whether the guest has something new to read."""
+        """Move as much input into the pipe as fits, and return whether the puppet has something new to read."""
         if self._unsent:
             with suppress(BlockingIOError):
                 del self._unsent[: os.write(self._stdin, self._unsent)]
@@ -175,8 +175,8 @@ class GuestProcess:
         return blocked.requests
 
     def _cpu_s(self) -> float:
-        guest, total = psutil.Process(self._pid), 0.0
-        for process in (guest, *guest.children(recursive=True)):
+        puppet, total = psutil.Process(self._pid), 0.0
+        for process in (puppet, *puppet.children(recursive=True)):
             with suppress(psutil.Error):
                 times: Any = process.cpu_times()
                 total += times.user + times.system + times.children_user + times.children_system
@@ -188,7 +188,7 @@ class GuestProcess:
             self._channel.close()
 
     def close(self) -> None:
-        """Kill the guest, and release its streams. Calling this again has no effect."""
+        """Kill the puppet, and release its streams. Calling this again has no effect."""
         if self.stdout.file.closed:
             return
         self._end()

@@ -1,4 +1,4 @@
-"""Where the kernel would kill a whole container, the guard kills one program first."""
+"""Where the kernel would kill a whole container, the watch kills one program first."""
 
 import asyncio
 from dataclasses import dataclass
@@ -6,8 +6,8 @@ from dataclasses import dataclass
 import pytest
 
 from tasksprint.limits import MIB
-from tasksprint.programs import memory_guard
-from tasksprint.programs.memory_guard import MemoryGuard
+from tasksprint.programs import memory_watch
+from tasksprint.programs.memory_watch import MemoryWatch
 
 
 @dataclass
@@ -37,18 +37,18 @@ class Program:
     ],
 )
 def test_at_most_one_program_is_killed(play, cgroups, monkeypatch, oom_group, used_mib, cached_mib, programs, kills):
-    monkeypatch.setattr(memory_guard, "CHECK_MIN_S", 0)
+    monkeypatch.setattr(memory_watch, "CHECK_MIN_S", 0)
     files = {"memory.max": 1024 * MIB, "memory.oom.group": oom_group, "memory.current": used_mib * MIB}
     cgroups.mount("", "/", {**files, "memory.stat": f"inactive_file {cached_mib * MIB}"})
     programs = [Program(size, declared * MIB) for size, declared in programs]
 
     async def scenario():
-        guard = MemoryGuard()
+        watch = MemoryWatch()
         for program in programs:
-            guard.add(program)
+            watch.add(program)
         for _ in range(5):
             await asyncio.sleep(0.002)
-        guard.close()
+        watch.close()
 
     play(scenario())
     assert [program.kills for program in programs] == kills

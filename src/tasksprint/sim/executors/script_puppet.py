@@ -1,4 +1,4 @@
-"""Runs a script in a guest as `python script.py` would, with all its Executors connected to the simulated cluster."""
+"""Runs a script in a puppet as `python script.py` would, with all its Executors connected to the simulated cluster."""
 
 import asyncio
 import inspect
@@ -24,7 +24,7 @@ from tasksprint.executor.runtime import log_records, output_display
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.sim.executors.relayed_loop import RelayedLoop
 from tasksprint.sim.executors.script_setup import CLOCK_ERROR_US, ScriptSetup
-from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.puppet import simulator
 from tasksprint.sim.lockstep.turns import turns
 from tasksprint.sim.participants.colocation import colocate
 from tasksprint.sim.runtime.patch import Patch
@@ -78,7 +78,7 @@ class _AsLocal:
 def main(setup: ScriptSetup) -> int:
     patch = Patch()
     _redirect_executors(setup, patch)
-    patch.set(file_digests, "of_script", lambda packages: ({}, []))  # All guests have the same files.
+    patch.set(file_digests, "of_script", lambda packages: ({}, []))  # All puppets have the same files.
     patch.set(variables, "at_start", dict(os.environ).copy)  # The process was started as the simulator's fork server.
     patch.set(link, "encrypting", lambda *, dials: None)
     patch.set(routes, "is_enabled", lambda: False)

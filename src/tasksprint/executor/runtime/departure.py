@@ -37,7 +37,7 @@ NOT_COPIED = "only one machine has the data of the calls, because {}"
 AT_RISK = "the calls of %s continue, but fail if that machine is lost"
 
 
-class Handover:
+class Departure:
     """Belongs to the session's thread, except for `on_unsent`. It does nothing for an Executor without a name."""
 
     def __init__(

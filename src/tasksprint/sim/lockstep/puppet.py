@@ -1,4 +1,4 @@
-"""The guest's side of the exchange with the simulator."""
+"""The puppet's side of the exchange with the simulator."""
 
 import gc
 import os
@@ -16,19 +16,19 @@ from tasksprint.sim.lockstep.messages import BOOTED_US, Blocked, Launch, Request
 from tasksprint.sim.lockstep.turns import turns
 from tasksprint.trees import sharing
 
-# Automatic garbage collection would run finalizers at times that the seed does not determine. A guest collects after
+# Automatic garbage collection would run finalizers at times that the seed does not determine. A puppet collects after
 # this many steps instead.
 COLLECT_STEPS = 250
 
 
 class Simulator:
-    """The simulator, as the code in a guest sees it."""
+    """The simulator, as the code in a puppet sees it."""
 
     def __init__(self) -> None:
         # The handlers of the simulator's events, by name. They run between two turns, so they must not block.
         self.handlers: dict[str, Callable[..., None]] = {}
-        self.read_us: Callable[[], int] = turns.read_us  # The source of all clocks that the guest reads.
-        self.folder = ""  # The directory in which the guest has started.
+        self.read_us: Callable[[], int] = turns.read_us  # The source of all clocks that the puppet reads.
+        self.folder = ""  # The directory in which the puppet has started.
         self._connection: Connection
         self._requests: list[Request] = []
         self._steps = 0
@@ -51,7 +51,7 @@ class Simulator:
             gc.collect()
 
     def run(self, launch: Launch, connection: Connection) -> NoReturn:
-        """Become the guest that `launch` describes, and exit when its main function returns."""
+        """Become the puppet that `launch` describes, and exit when its main function returns."""
         code = 1
         try:
             with ExitStack() as stack:
@@ -97,7 +97,7 @@ class Simulator:
 
 
 def _share_all_directories(booted_us: int) -> None:
-    """All guests see one file system. Its inodes, times and free space differ between runs, so messages get others."""
+    """All puppets see one file system. Its inodes, times and free space differ between runs, so messages get others."""
     vars(sharing).update(
         _mark=lambda folder: (folder, ("", 0, 0), (turns.now_us, False), False, ("", 0), None),
         _sees=lambda mark: os.path.isdir(mark[0]) and mark[2][0] >= booted_us,

@@ -9,16 +9,16 @@ from tests.sim.scripts.events import event
 from tests.sim.scripts.planned_faults import LEADER, crash, drain, kill_nodes
 
 from tasksprint import CallFailed, CallKilled
-from tasksprint.executor.actors.leased_calls import STREAK_MIN
+from tasksprint.executor.actors.direct_calls import STREAK_MIN
 
 pytestmark = pytest.mark.integration
 
 
-def go_leased(method, *arguments):
+def go_direct(method, *arguments):
     """Call a method until a call has bypassed the log, and return that call's result."""
     for _ in range(5 * STREAK_MIN):
         result = (future := method(*arguments)).result()
-        if future.was_leased and not future.is_alone:
+        if future.was_direct and not future.is_alone:
             return result
     raise AssertionError("no call has bypassed the log")
 
@@ -41,7 +41,7 @@ def test_an_answered_call_needs_no_task_and_never_runs_again(simulate, fault):
                 return self.total
 
         clock, calls = ex.actor(Clock), ex._session.residents().job.calls
-        go_leased(clock.tick)
+        go_direct(clock.tick)
         first = calls.next_task
         total = [clock.tick().result() for _ in range(5)][-1]
         assert calls.next_task == first
@@ -58,8 +58,8 @@ def test_an_interrupted_call_takes_effect_once_and_is_reported(simulate, fault):
     def script(ex):
         logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(9))
         counter = ex.actor(Counter)
-        go_leased(counter.add, 0)
-        assert ((call := counter.add(10)).result(), call.was_leased, counter.get().result()) == (10, True, 10)
+        go_direct(counter.add, 0)
+        assert ((call := counter.add(10)).result(), call.was_direct, counter.get().result()) == (10, True, 10)
         ex.shutdown()
         (record,) = handler.buffer
         assert "restart" in record.getMessage(), record.getMessage()
@@ -79,9 +79,9 @@ def test_a_call_that_needs_a_step_after_all_runs_once(simulate):
 
         for name, change in [("slow", {"pause_s": 5}), ("result", {"size": 70_000}), ("state", {"padding": 70_000})]:
             actor = ex.actor(Changing)
-            go_leased(actor.work)
+            go_direct(actor.work)
             call = actor.work(name, **change)
-            assert (call.result(), call.was_leased) == ((1, bytes(change.get("size", 0))), True)
+            assert (call.result(), call.was_direct) == ((1, bytes(change.get("size", 0))), True)
             assert actor.get().result() == 1
         event("answered")
         assert actor.get().result() == 1
@@ -100,28 +100,28 @@ def test_a_killed_call_ends_and_has_no_effect(simulate, delay_s):
                 return self.total
 
         actor = ex.actor(Sleeper)
-        total = go_leased(actor.work, 0)
+        total = go_direct(actor.work, 0)
         victim = actor.work(1e6)
         time.sleep(delay_s)
         ex.kill(victim)
-        assert isinstance(victim.exception(), CallKilled) and victim.was_leased
+        assert isinstance(victim.exception(), CallKilled) and victim.was_direct
         assert actor.get().result(10) == total
 
     simulate(script, {}, delay_s=delay_s)
 
 
 @pytest.mark.slow
-def test_a_cycle_through_a_leased_call_is_broken(simulate):
+def test_a_cycle_through_a_direct_call_is_broken(simulate):
     def script(ex):
         class Caller(Counter):
             def ask(self, other):
                 return other and other.get().result()
 
         actor = ex.actor(Caller)
-        go_leased(actor.ask, None)
+        go_direct(actor.ask, None)
         with pytest.raises(CallFailed, match="cycle"):
             (call := actor.ask(actor)).result(60)
-        assert call.was_leased
+        assert call.was_direct
 
     simulate(script, {})
 
@@ -132,7 +132,7 @@ def test_named_actors_and_those_with_limits_keep_the_log(simulate):
         limited = [ex.options(cores=0, **each) for each in ({"memory": "9G"}, {"timeout_s": 9}, {"side_effects": True})]
         for actor in [ex.named_actor("n", Counter), ex.actor_pool(1, Counter), *(it.actor(Counter) for it in limited)]:
             with pytest.raises(AssertionError, match="no call has bypassed"):
-                go_leased(actor.get)
+                go_direct(actor.get)
 
     simulate(script, {})
 
@@ -154,7 +154,7 @@ def test_an_actor_that_goes_back_to_its_last_save_keeps_its_direct_calls(simulat
                 return vars(self)
 
         actor = ex.actor(Stamped)
-        total = go_leased(actor.add, 1)
+        total = go_direct(actor.add, 1)
         assert actor.take_stamp().result()
         assert actor.get().result() == total
 

@@ -15,7 +15,7 @@ from tasksprint.programs import forks
 CLOSE_S = 2
 
 
-class Companion:
+class Sidecar:
     """A helper process that is started on first use, and restarted if it has been killed."""
 
     def __init__(self, command: Sequence[str], initial_lines: Callable[[], Iterable[str]]) -> None:

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tasksprint.submitter import job_follower, new_jobs
+from tasksprint.submitter import job_watch, new_jobs
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_follower import STALL_S, Outcome, StallDetector
+from tasksprint.submitter.job_watch import STALL_S, Outcome, StallDetector
 from tasksprint.submitter.outputs import FetchFailure
 from tasksprint.transfer.fetch import FetchRequest
 from tasksprint.view.operations import JobSpec
@@ -78,13 +78,13 @@ class Scripted:
             def fetch(self, fetch_request: FetchRequest) -> None:
                 fetch_request.on_failed(*gone)
 
-        return asyncio.run(job_follower.follow(self, "j", folder, Fetcher(), self, **options))  # type: ignore[arg-type]
+        return asyncio.run(job_watch.follow(self, "j", folder, Fetcher(), self, **options))  # type: ignore[arg-type]
 
 
 @pytest.fixture
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(job_follower, "STALL_S", 0)
-    monkeypatch.setattr(job_follower, "PROGRESS_MS", 0)
+    monkeypatch.setattr(job_watch, "STALL_S", 0)
+    monkeypatch.setattr(job_watch, "PROGRESS_MS", 0)
 
 
 def test_a_job_is_not_submitted_if_its_program_is_refused() -> None:
@@ -184,7 +184,7 @@ def test_following_a_job_whose_outputs_were_already_collected_fails(tmp_path: Pa
 def test_outputs_are_awaited_while_their_retaining_client_restarts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(job_follower, "PROGRESS_MS", 0)
+    monkeypatch.setattr(job_watch, "PROGRESS_MS", 0)
     away = msgspec.structs.replace(finishing(), state="done", keepers=["c"])
     script = Scripted([away, away, update(state="failed")], [HEALTHY_REPORT])
     script.follow(tmp_path, explain_early=True)
@@ -211,7 +211,7 @@ def test_many_outputs_are_fetched_page_by_page(tmp_path: Path) -> None:
             fetch_request.on_piece(b"", Piece(value=b"1", size=1, digest=b"", is_file=False))
 
     script = Paged([], [HEALTHY_REPORT])
-    outcome = asyncio.run(job_follower.follow(script, "j", tmp_path, Fetcher()))  # type: ignore[arg-type]
+    outcome = asyncio.run(job_watch.follow(script, "j", tmp_path, Fetcher()))  # type: ignore[arg-type]
     assert requests == [0, 2, 4]
     assert outcome.update.outputs == outputs
     assert [path.name for _, path in outcome.files] == [f"{place:05}" for place in range(5)]

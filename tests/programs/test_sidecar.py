@@ -3,13 +3,13 @@
 import psutil
 from tests.waiting import wait_until
 
-from tasksprint.programs import companion
+from tasksprint.programs import sidecar
 
 
 def test_a_helper_that_outlasts_its_closing_is_reaped_without_a_warning(tmp_path, monkeypatch):
-    monkeypatch.setattr(companion, "CLOSE_S", 0)
+    monkeypatch.setattr(sidecar, "CLOSE_S", 0)
     script = f"until [ -e {tmp_path}/gate ]; do sleep 0.01; done"
-    helper = companion.Companion(["/bin/sh", "-c", script], list)
+    helper = sidecar.Sidecar(["/bin/sh", "-c", script], list)
     helper.send("start")
     process = psutil.Process(helper.process.pid)
     has_ended = helper.close()
