@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, Unpack, cast, ov
 
 from tasksprint.basics import process_role
 from tasksprint.basics.collector_pause import without_collection
-from tasksprint.executor import script_exit
+from tasksprint.executor import dask_pools, script_exit
 from tasksprint.executor.defaults import DefaultGrace, DefaultRequirements, DefaultSeed
 from tasksprint.executor.libraries import require
 from tasksprint.executor.nested_future import NO_NESTED_REPORTS, NestedFuture
@@ -912,3 +912,8 @@ def inside() -> Executor:
 def submission_of(executor: Executor) -> Submission:
     """Return the Executor's internal interface, on which `Pool` and the integrations are built."""
     return executor._submission
+
+
+@dask_pools.scheduler_for.register(Executor)
+def _as_scheduler(executor: Executor) -> Executor | None:
+    return None if process_role.is_worker or submission_of(executor).session.job.is_local else executor

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.api.connect import resolve_address
 from tasksprint.basics.once import Once
-from tasksprint.executor import script_exit
+from tasksprint.executor import dask_pools, script_exit
 from tasksprint.executor.caller_code import main_module
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.caller_code.requirements import ENVIRONMENT, Requirements
@@ -83,6 +83,7 @@ def open_executor(
         if isinstance(requirements, DefaultRequirements) and resolved.has_scripts_packages:
             preparation.requirements = Requirements(ENVIRONMENT)
         backend = RemoteBackend(resolved)
+        dask_pools.install()
         settings = ExecutorSettings(
             name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
             outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,

@@ -455,6 +455,24 @@ def test_a_shuffle_works_however_its_tasks_are_sent(executor, monkeypatch, way):
         assert dict(groups.compute(scheduler=scheduler)) == {key: list(range(key, 60, 7)) for key in range(7)}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("scheduler", "new_pool"),
+    [
+        ("threads", tasksprint.Executor),
+        ("processes", tasksprint.Executor),
+        ("processes", tasksprint.Pool),
+        ("processes", tasksprint.replace_pools),
+    ],
+)
+def test_dasks_own_scheduler_loses_no_row_of_a_shuffle_when_its_pool_is_on_a_cluster(cluster, scheduler, new_pool):
+    groups = db.range(200, npartitions=20).groupby(lambda n: n % 3).map(lambda group: len(group[1]))
+    sizes = dd.from_pandas(table(200), npartitions=20).shuffle("key").map_partitions(len)
+    with new_pool(**cluster.options) as pool:
+        assert sorted(groups.compute(scheduler=scheduler, pool=pool)) == [66, 67, 67]
+        assert sizes.compute(scheduler=scheduler, pool=pool).sum() == 200
+
+
 def test_a_shuffle_is_right_when_each_task_runs_twice():
     from tasksprint.executor.dask.graph import materialize
     from tasksprint.executor.dask.shuffle import replace_disk_shuffles

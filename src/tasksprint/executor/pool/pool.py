@@ -18,6 +18,7 @@ from types import FunctionType, MappingProxyType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, Self
 
 from tasksprint.basics import process_role
+from tasksprint.executor import dask_pools
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.worker.caller_code.guard import refuse_during_import
@@ -452,3 +453,8 @@ def _chunks[S](iterable: Iterable[S], size: int) -> Iterator[list[S]]:
     items = iter(iterable)
     while chunk := list(itertools.islice(items, size)):
         yield chunk
+
+
+@dask_pools.scheduler_for.register(Pool)
+def _scheduler_for(pool: Pool) -> Callable[..., Any] | None:
+    return dask_pools.scheduler_for(pool._dispatcher.executor)

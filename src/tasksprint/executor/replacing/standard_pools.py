@@ -12,6 +12,7 @@ from multiprocessing.pool import ThreadPool
 from types import CodeType, FunctionType
 from typing import Any
 
+from tasksprint.executor import dask_pools
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.pool.pool import Pool
 from tasksprint.executor.replacing import placement
@@ -35,14 +36,30 @@ class ReplacedExecutor(Executor):
         max_tasks_per_child: int | None = None,
     ) -> None:
         context = mp_context or multiprocessing.get_context(None if max_tasks_per_child is None else "spawn")
+        size = None if self._placement.is_all_slots(max_workers) else max_workers
         super().__init__(
-            max_workers=None if self._placement.is_all_slots(max_workers) else max_workers,
+            max_workers=size,
             initializer=initializer,
             initargs=tuple(initargs),
             max_tasks_per_child=max_tasks_per_child,
             **self._placement.arguments(context.get_start_method()),
         )
         self._max_workers = max_workers or self.slots
+        self._start = {"max_workers": size, "initializer": initializer, "initargs": tuple(initargs)}
+
+    def _scheduler(self) -> Callable[..., Any] | None:
+        return None if self._placement.settings.get("address") is None else self._compute
+
+    def _compute(self, graph: Any, keys: Any, **options: Any) -> Any:
+        """Dask would send the globals of the graph's functions, whereas this Executor's workers may lack them."""
+        settings: dict[str, Any] = {**self._placement.settings, **self._start, "resume": None}
+        with Executor(**settings) as executor:
+            return executor(graph, keys, **options)
+
+
+@dask_pools.scheduler_for.register(ReplacedExecutor)
+def _scheduler_for(pool: ReplacedExecutor) -> Callable[..., Any] | None:
+    return pool._scheduler()
 
 
 class ReplacedPool(Pool):
