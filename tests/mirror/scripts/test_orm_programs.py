@@ -134,3 +134,25 @@ def test_the_guarded_code_may_use_a_global_engine(tmp_path, cluster, top, calls)
 def test_the_guarded_code_may_not_configure_its_connections(tmp_path, guarded, lacking, call):
     with refused("lacks the script's", lacking):
         run(tmp_path, (ENGINE + READ, guarded, call), "local")
+
+
+POOLS = ["SingletonThreadPool", "StaticPool", "QueuePool"]
+ADD = "with Session.begin() as session: session.add(Owner())"
+
+
+def in_memory(pool):
+    models = MODELS.replace("poolclass=QueuePool", f"poolclass=__import__('sqlalchemy').{pool}")
+    return f"{models}Base.metadata.create_all(engine)\n{ADD}{READ}"
+
+
+@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("call", ["by_engine", "by_session"])
+def test_rows_that_the_guarded_code_adds_to_a_database_in_memory_are_an_error(tmp_path, pool, call):
+    with refused("not in the state that it has in the script"):
+        run(tmp_path, (in_memory(pool), ADD, call), "local")
+
+
+@pytest.mark.parametrize("pool", POOLS)
+def test_the_guarded_code_may_read_a_database_in_memory(tmp_path, cluster, pool):
+    program = in_memory(pool), "by_session()", "by_engine, by_session"
+    test_a_program_has_the_result_of_fork_and_no_warning(tmp_path, cluster, program)
