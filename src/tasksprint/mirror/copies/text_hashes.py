@@ -1,6 +1,6 @@
 """Keeps a call from searching the script's data with a worker's `hash` of a text, which differs in each process.
 
-The script names the globals that it has computed with `hash` (`reading.hash_flow`). A worker takes them from an import
+The script names what it has computed with `hash` (`reading.hash_flow`). A worker takes such globals from an import
 of the script, if that import hashes texts too. Otherwise the call raises as soon as the user's code hashes a text
 outside `__hash__`. Numbers have the same hash everywhere, so a call may use their tables.
 """
@@ -28,7 +28,7 @@ class Hashed(NamedTuple):
     """It travels as a plain tuple."""
 
     probe: int  # The script's hash of PROBE.
-    names: Sequence[str]  # The globals of the script, and those of modules as "module.name".
+    names: Sequence[str]  # The globals of the script, those of modules as "module.name", and any arguments.
     importable: Sequence[str]  # Those of them that the script has not changed since its top level.
 
 
