@@ -14,13 +14,14 @@ later calls cannot read them.
 import gc
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import IO
 
 from msgspec.structs import replace
 
 from tasksprint.observer.muting import unobserved
 from tasksprint.trees import comparison, databases, scripts_paths, watcher
+from tasksprint.trees.buffers import Buffers
 from tasksprint.trees.comparison import Comparison
 from tasksprint.trees.entries import ABSENT, APPEND, FILE, WRITE, Change, Edit, Miss, after, contents_of
 from tasksprint.trees.loans.borrowed_files import Script
@@ -65,6 +66,7 @@ class CallDirectory:
         self.prefix = "" if site.local(scope.here) == scope.here else site.copy.prefix
         self._own = OwnEntries(site.folder, site.copy.prefix)
         self.trail, self.sentry.on_written = site.trail, site.trail.add_use
+        self._buffers = Buffers()
         self._shown: object = None
         self._stale: set[str] = set()  # The paths that `show` has left alone, because they had changes.
         self._events: Events = {}
@@ -258,6 +260,8 @@ class CallDirectory:
             found = self._compare()
             if found.held.keys() - self._own.held:
                 gc.collect()  # A file that only garbage refers to is flushed now.
+                self._buffers.follow(self._open_inodes(found))
+                self._buffers.flush()
                 found = self._compare()
             if self.prefix and scripts_paths.translate(found, self.prefix):
                 found = self._compare()
@@ -281,6 +285,13 @@ class CallDirectory:
             is_repeatable &= not (self._own.has_earlier_writes or self._pinned or found.may_have_buffers())
             change = Change(number, self._edits, refusal, os.fsencode(discarded), misses, machine, is_repeatable)
             writer.finish([change])
+
+    def _open_inodes(self, found: Comparison) -> set[int]:
+        inodes = set()
+        for path in found.held.keys() | self._own.held:
+            with suppress(OSError):
+                inodes.add(os.lstat(self._copy.prefix + path).st_ino)
+        return inodes
 
     def _mark_times(self, *, has_times: bool) -> None:
         now_ns = self._site.now_ns()
@@ -396,6 +407,7 @@ class CallDirectory:
 
     def is_touched(self) -> bool:
         """Return whether the call may have changed something. This takes a microsecond."""
+        self._buffers.flush()
         return bool(self._own.mapped) or self._has_events() or self._is_borrowing()
 
     def _is_borrowing(self) -> bool:

@@ -50,6 +50,12 @@ def log(line, *, flush=False):
     print(line, file=logs[0], flush=flush)
 
 
+def open_and_log(line):
+    if not logs:
+        open_log()
+    log(line)
+
+
 def write_later(seconds, path):
     threading.Timer(seconds, Path(path).write_text, ["saved"]).start()
 
@@ -60,6 +66,17 @@ def write_at_exit(path, size=1):
 
 def start(line):
     return os.system(f"({line}) </dev/null >/dev/null 2>&1 &")
+
+
+@pytest.mark.parametrize("opener", ["initializer", "call"])
+def test_what_a_call_leaves_in_a_buffer_arrives_with_its_result(remote, opener):
+    with Executor(max_workers=1, initializer=open_log if opener == "initializer" else None, **remote) as ex:
+        for number in range(4):
+            ex.submit(open_and_log, number).result()
+            assert read("log").split() == [*"0123"[: number + 1]]
+        list(ex.map(open_and_log, range(4, 30)))
+        assert sorted(map(int, read("log").split())) == [*range(30)]
+    assert len(read("log").split()) == 30
 
 
 def test_the_last_lines_of_every_worker_arrive(remote):

@@ -1,12 +1,9 @@
 """Turns the observer's events into facts about files, by comparing each path with what it was before its first use."""
 
-import gc
-import io
 import os
 import stat
 import sys
 import tempfile
-import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -15,6 +12,7 @@ from time import time_ns
 from tasksprint.limits import KIB, MIB
 from tasksprint.observer import events
 from tasksprint.observer.events import Event, Stamp, stamp_of
+from tasksprint.trees.buffers import Buffers
 from tasksprint.trees.entries import is_placeholder
 from tasksprint.trees.scope import Scope, is_below_any, parents
 from tasksprint.worker.uses import facts
@@ -46,7 +44,7 @@ class FileFacts:
         tops = *scope.tops, sys.prefix, sys.base_prefix, os.path.realpath(sys.base_prefix)
         self._ancestors = {os.fsencode(each) for top in tops for each in (top, *parents(top))}
         self._kept: dict[bytes, tuple[int, Stamp]] = {}  # The files that are still open for writing, with their uses.
-        self._buffers: list[weakref.ref[io.IOBase]] = []  # Python's objects for those.
+        self._buffers = Buffers()  # Python's objects for those.
         self._mapped: set[int] = set()  # The inodes of those that are also in a writable memory map.
         self.sources: set[bytes] = set()  # The files of the script, and of the modules that this process has imported.
         self.is_lent: Callable[[str], bool] = lambda _: False
@@ -57,9 +55,7 @@ class FileFacts:
 
     def flush(self) -> None:
         """Write what a call has left in the buffers of open files, which would otherwise count for a later one."""
-        for file in filter(None, (each() for each in self._buffers)):
-            with suppress(OSError, ValueError):
-                file.flush()
+        self._buffers.flush()
 
     def uses_in(self, found: Iterable[Event]) -> dict[bytes, Use]:
         uses = {path: Use(stamp) for path, (_, stamp) in self._kept.items()}
@@ -175,7 +171,7 @@ class FileFacts:
         if kept.keys() - self._kept.keys():
             self._mapped = _in_writable_maps()
             unmapped = {stamp.inode for _, stamp in kept.values()} - self._mapped
-            self._buffers = list(map(weakref.ref, _plain_writers(unmapped))) if unmapped else []
+            self._buffers.follow(unmapped)
         self._kept = kept
 
 
@@ -206,15 +202,3 @@ def _in_writable_maps() -> set[int]:
     with suppress(OSError), open("/proc/self/maps", "rb") as maps:
         return {int(line.split()[4]) for line in maps if b" rw-s " in line}
     return set()
-
-
-def _plain_writers(inodes: set[int]) -> Iterator[io.IOBase]:
-    """Yield the open files of these inodes. Flushing one that compresses would change its bytes."""
-    for each in gc.get_objects():
-        if type(each) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
-            with suppress(OSError, ValueError, AttributeError):
-                if (
-                    type(raw := getattr(each, "buffer", each).raw) is io.FileIO
-                    and os.fstat(raw.fileno()).st_ino in inodes
-                ):
-                    yield each
