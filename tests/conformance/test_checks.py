@@ -103,6 +103,7 @@ def test_mistakes_of_nodes_are_found(loop: str, found: str, monkeypatch: pytest.
 
 
 SCHEDULER = """
+import os
 from tasksprint import Node, Scheduler, task
 class Good(Scheduler, ordered=True):
     def init(self, args):
@@ -120,13 +121,9 @@ class Gathering(Racing):
 class Hanging(Racing):
     def task_done(self, task, values): pass
 class Forgetful(Good):
-    def __setattr__(self, name, value):
-        super().__setattr__(name, value)
-    @property
-    def seen(self): return KEPT
-    @seen.setter
-    def seen(self, value): KEPT[:] = value
-KEPT = []
+    def task_done(self, task, values):
+        os.environ["SEEN"] = os.environ.get("SEEN", "") + "x"  # The SDK neither saves this nor notices it.
+        super().task_done(task, {"x": os.environ["SEEN"]})
 class N(Node):
     @task
     def t(self, n): return {"x": [n, self.random.random()]}
