@@ -59,6 +59,15 @@ def test_the_report_is_self_contained_and_escapes_names(timeline: Timeline) -> N
     assert not re.search(r"https?:|src=|<link|<script|url\(", text)
 
 
+@pytest.mark.parametrize(("total", "is_advised"), [(1, True), (100, False)])
+def test_more_calls_are_advised_only_if_none_were_waiting(total: int, is_advised: bool) -> None:
+    machine = MachineTimeline("one", slots=2)
+    machine.tasks = [ran(1, 1, 0, 10)]
+    timeline = Timeline("1" * 32, "", [machine], noun="call")
+    timeline.status = {"calls": {"stages": {"work": [total, 1, 0]}, "has_more": False}}
+    assert ("more calls" in " ".join(breakdown_of(timeline).advice)) == is_advised
+
+
 def test_cores_failed_calls_and_the_start_of_a_machine_decide_the_shares() -> None:
     early, late = MachineTimeline("early", slots=3), MachineTimeline("late", slots=1, started_s=8)
     early.tasks = [Span(DONE, 1, 1, 1, "work", 0, 10, cores=2, calls=20, raised=5)]

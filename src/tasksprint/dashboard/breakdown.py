@@ -27,6 +27,7 @@ from dataclasses import dataclass, field
 
 from tasksprint.dashboard.timeline import MachineTimeline, Timeline, node_rows
 from tasksprint.dashboard.wording import task_title
+from tasksprint.wire.job_progress import JobProgress
 from tasksprint.wire.task_times import FAILED, STOPPED, Span
 
 # In these texts and in the advice, {noun} is the job's word for its units of work.
@@ -308,6 +309,10 @@ def _advice(timeline: Timeline, breakdown: Breakdown) -> Iterator[str]:
         "nothing": "There are too few concurrent {noun}s for these slots. Split the work into more {noun}s"
         + (", or use fewer machines." if _has_spare_machine(timeline, breakdown) else "."),
     }
+    progress = JobProgress.of_job(timeline.status) if "calls" in timeline.status else None
+    if progress and progress.unfinished + progress.cancelled > breakdown.slots:  # There was no lack of calls.
+        rules["starting"] = "Import less at the top of the program."
+        del rules["coordination"], rules["nothing"]
     costs = sorted(rules, key=lambda kind: -breakdown.seconds[kind])
     for kind in costs:
         if breakdown.part(kind) >= 0.05:

@@ -93,7 +93,7 @@ def _shares(breakdown: Breakdown, noun: str) -> str:
 
 
 def _details(breakdown: Breakdown, noun: str) -> str:
-    longest = "longest task" if noun == "task" else "number for replay"
+    longest = "longest task" if noun == "task" else "number of the longest"
     advice = "".join(f"<li>{escape(sentence)}" for sentence in breakdown.advice)
     return DETAILS.substitute(
         advice=f"<ol>{advice}</ol>" if advice else "<p>Nothing stands out.</p>",

@@ -21,7 +21,8 @@ from tasksprint.wire.credentials import SUBMITTER
 
 
 def job(id: str, name: str, owner: str = "anna", state: str = "done") -> dict[str, Any]:
-    return {"job": id.ljust(32, "0"), "name": name, "owner": owner, "state": state}
+    counts = dict.fromkeys(["started", "done", "failed"], 0)
+    return {"job": id.ljust(32, "0"), "name": name, "owner": owner, "state": state, "error": "", **counts}
 
 
 JOBS = [job("abcd1", "sim"), job("abcd2", "fit"), job("beef", "sim", "ben", "running"), job("fade", "beef")]
@@ -31,6 +32,12 @@ def test_a_job_is_found_by_its_name_or_by_a_prefix_of_its_id() -> None:
     assert match_job("fit", JOBS) == JOBS[1]["job"]
     assert match_job("abcd1", JOBS) == JOBS[0]["job"]
     assert match_job("beef", JOBS) == JOBS[3]["job"], "a name takes precedence over an id"
+
+
+def test_the_matching_jobs_are_listed_with_the_outcome_of_their_scripts() -> None:
+    calls = {"stages": {"work": [3, 2, 1]}, "has_more": False}
+    with pytest.raises(JobNotFound, match="ended with failures, owned by anna"):
+        match_job("fit", [job("a", "fit") | {"calls": calls}, job("b", "fit") | {"calls": calls}])
 
 
 @pytest.mark.parametrize(("word", "message"), [("sim", "running, owned by ben"), ("abcd", "done, owned by anna")])

@@ -3,6 +3,7 @@
 import re
 
 from tasksprint.api.errors import JobNotFound
+from tasksprint.api.jobs.script_account import outcome_of
 from tasksprint.api.records import OutputState
 from tasksprint.api.status import Row, add_client_activity, list_clients, printable_query
 from tasksprint.basics.job_variables import hidden_in_status
@@ -82,7 +83,8 @@ def match_job(id_or_name: str, jobs: list[Row]) -> str:
     if not matches:
         raise JobNotFound(f"no job has the name or id prefix {id_or_name!r}: `tasksprint jobs` lists them")
     lines = [
-        f"\n  {job['job'][: 2 * SHORT_ID_CHARS]}  {job['state']}, owned by {job.get('owner') or 'nobody'}"
+        f"\n  {job['job'][: 2 * SHORT_ID_CHARS]}  {outcome_of(job).word or job['state']}, "
+        f"owned by {job.get('owner') or 'nobody'}"
         for job in reversed(matches[-CANDIDATES_SHOWN:])
     ]
     more = f"\n  and {len(matches) - CANDIDATES_SHOWN} older ones" if len(matches) > CANDIDATES_SHOWN else ""
