@@ -96,7 +96,7 @@ class MirrorReceiver:
         except (Exception, SystemExit) as error:
             if stored_code.is_foreign(source.code):  # The change of Python may be the cause, so the call waits.
                 raise ImportError(f"a worker cannot import the script: {error}") from error
-            cause = str(error) if refusals.MARK in vars(error) else f"{type(error).__name__}: {error}"
+            cause = str(error) if refusals.is_marked(error) else f"{type(error).__name__}: {error}"
             differences.note(f"copies are not enough for this call, and a worker cannot import the script: {cause}")
             if refused := self.refusal():
                 raise refused from error

@@ -14,10 +14,10 @@ from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any
 
+from tasksprint.basics.exception_attributes import attributes_of
+
 Check = Callable[[Any], bool]  # Returns whether a value survives pickling and unpickling.
 FAILS_ONE_CALL = "fails_one_call"  # The attribute that marks a `BrokenProcessPool` as the failure of a single call.
-# Like `vars`, which fails for an exception that mypyc has compiled until that has an attribute.
-attributes_of: Callable[[BaseException], dict[str, Any]] = vars(BaseException)["__dict__"].__get__
 
 
 class Unpicklable:

@@ -6,7 +6,7 @@ it arrives even if the exception itself cannot be pickled.
 
 import struct
 
-from tasksprint.pickling.exceptions import attributes_of
+from tasksprint.basics.exception_attributes import attributes_of
 
 _ATTRIBUTE = "raised_by_item"
 _END = b"item"  # A pickle ends with a full stop.

@@ -193,7 +193,7 @@ class Sentry:
         try:
             yield
         except BaseException as error:
-            has_failed = refusals.MARK not in vars(error)
+            has_failed = not refusals.is_marked(error)
             raise
         finally:
             self.follow()

@@ -72,7 +72,7 @@ class OtherPython:
 
     def on_raised(self, error: BaseException) -> None:
         """Decline the task if the change of Python may have caused its exception."""
-        is_lacking = isinstance(error, ImportError | Unfit) or refusals.MARK in vars(error)
+        is_lacking = isinstance(error, ImportError | Unfit) or refusals.is_marked(error)
         if self.applies and (is_lacking or translation.refusals):
             self._work.note_error(self._declined(error))
 

@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.basics import refusals
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.observer import muting
 from tasksprint.pickling import blobs, call_inputs, exceptions, notices, shared_memory
 from tasksprint.sdk import inheritance
@@ -266,7 +267,7 @@ class Worker:
     def advice_for(self, error: BaseException) -> str:
         """Return the text to add to a call's traceback. The exception itself must stay the same as in a pool."""
         variables.on_raised()
-        cause = error.__cause__ if exceptions.FAILS_ONE_CALL in vars(error) else error
+        cause = error.__cause__ if exceptions.FAILS_ONE_CALL in attributes_of(error) else error
         return self._state.advice(cause or error) + shared_memory.advice(error)
 
     def _reseed(self) -> None:
@@ -310,7 +311,7 @@ class Worker:
         except MemoryError, call_inputs.InputFailed, plan.NotInstalled:
             raise
         except (Exception, SystemExit) as error:  # Unpickling runs user code, which may raise anything.
-            if refusals.MARK in vars(error):
+            if refusals.is_marked(error):
                 raise
             from concurrent.futures.process import BrokenProcessPool
 

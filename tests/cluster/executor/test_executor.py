@@ -84,6 +84,17 @@ def test_an_exception_keeps_its_type_and_has_the_remote_traceback(executor):
     assert 'raise ValueError("not today", 5)' in str(caught.value.__cause__)
 
 
+def test_an_exception_that_mypyc_has_compiled_is_raised_like_any_other(executor):
+    kind = pytest.importorskip("mypy.errors").CompileError
+
+    def fail(_=None):
+        raise kind(["text"])
+
+    assert executor.submit(fail).exception().messages == ["text"]
+    with pytest.raises(kind):
+        list(executor.map(fail, range(3)))
+
+
 def test_an_exception_with_a_custom_constructor_is_reconstructed(executor):
     class CustomError(Exception):
         def __init__(self, text, code):

@@ -5,8 +5,9 @@ import multiprocessing.pool
 from pickle import PicklingError
 from typing import Any
 
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.executor.outcomes import CallKilled, RemoteTraceback
-from tasksprint.pickling.exceptions import attributes_of, set_cause
+from tasksprint.pickling.exceptions import set_cause
 from tasksprint.worker.integrations.pool_functions import FROM_FUNCTION
 
 _standard: Any = multiprocessing.pool  # Typed as Any because the type stub lacks its exception classes.

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tasksprint.basics import refusals
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.basics.once import Once
 from tasksprint.executor.futures import Ticket
 from tasksprint.executor.outcomes import CallFailed, DiskFailed, RecordFailed
@@ -231,7 +232,7 @@ class ReturnedFiles:
 
     def explain(self, error: BaseException, call: object) -> None:
         """Remember a call's exception if a process pool would not have had it."""
-        if vars(error).pop(refusals.MARK, False):
+        if attributes_of(error).pop(refusals.MARK, False):
             self.failures.add(error, call)
 
     def has_recovered(self, task: int) -> bool:

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.pickling import by_value
-from tasksprint.pickling.exceptions import attributes_of
 
 loaded_globals: dict[str, dict[str, Any]] = {}  # Module name → the globals of the functions that were loaded last.
 

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 from pickle import PicklingError
 from typing import Any
 
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.pickling import failed_items
-from tasksprint.pickling.exceptions import attributes_of
 
 # The attribute that marks a `PicklingError` as raised by the user's function. A `PicklingError` that comes from a
 # worker without this mark means that the function's result could not be pickled.
