@@ -106,11 +106,11 @@ class Draws(Scheduler, ordered=True):
         self.go_on() if self.left else self.finish(values)
 """
 
-FORGETS = """
+HAS_GLOBAL = """
 SEEN = []
 
 
-class Forgets(Scheduler, ordered=True):
+class HasGlobal(Scheduler, ordered=True):
     def init(self, args):
         for number in range(200):
             self.start_task("square", {"number": number}, keys=["square"])
@@ -204,10 +204,11 @@ def test_diverging_scheduler_instances_are_detected(source: str, tmp_path: Path)
     assert "it is not deterministic" in found.failure
 
 
-def test_state_outside_self_is_lost_with_the_process(tmp_path: Path) -> None:
-    with programs(tmp_path, FORGETS) as (made, job):
-        found = first_failure(made, job, undisturbed_run(made, job), "crash leader", "schedulers crash")
-    assert found.checker == "answer"
+def test_a_scheduler_with_state_outside_self_is_replayed_and_keeps_its_answer(tmp_path: Path) -> None:
+    with programs(tmp_path, HAS_GLOBAL) as (made, job):
+        build = with_faults(made, job, undisturbed_run(made, job))
+        outcomes = [run_seed(seed, build=build, about=("crash leader", "schedulers crash")) for seed in range(4)]
+    assert [each.failure for each in outcomes if not each.ok] == []
 
 
 def test_a_scheduler_that_fails_without_faults_reports_the_location(tmp_path: Path) -> None:
