@@ -32,7 +32,7 @@ def range_seeds_shifted(patch: Patch) -> None:
         return build(common, items, seed + 1, **options)
 
 
-@plant(EXECUTOR, "ranges")
+@plant(EXECUTOR, "ranges", "answers cut")
 def answer_lost(patch: Patch) -> None:
     """A client does not send the answers again that a broken connection has lost."""
 

@@ -6,6 +6,7 @@ from typing import Any
 from tasksprint.client.data.channels import Channels
 from tasksprint.client.data.direct_calls import ActorCall
 from tasksprint.client.data.ranges import Range
+from tasksprint.client.logs.output_queue import OutputQueue
 from tasksprint.limits import RETURN_MS
 from tasksprint.selftest.checkers.saved_actors import SavedActorChecker
 from tasksprint.selftest.checkers.second_starts import SecondStartChecker
@@ -48,6 +49,21 @@ class ExecutorCluster(ScriptCluster, CheckedCluster):
             patch.wrap(Channels, "write_mail", self._cutting)
             patch.wrap(ActorCall, "start", self._cutting)
             patch.wrap(Range, "take", self._cutting)
+        if self.world.has("answers cut", not self.world.about and self.world.seed % 8 == 7):
+            patch.wrap(OutputQueue, "take", self._cutting_answers)
+
+    def _cutting_answers(self, take: Callable[[OutputQueue], Any]) -> Callable[[OutputQueue], Any]:
+        """Sometimes break a client's connections while it sends something to the script."""
+        world = self.world
+
+        def taking(queue: OutputQueue) -> Any:
+            if (chunk := take(queue)) is not None and world.chance(50):
+                world.after(
+                    0, world.injector.inject, "answers cut", self.network.break_connections_of, running_host(), 1
+                )
+            return chunk
+
+        return taking
 
     def _cutting(self, requested: Callable[..., None]) -> Callable[..., None]:
         """Wrap a client's handler of letters or calls, so that the script sometimes loses that client."""
