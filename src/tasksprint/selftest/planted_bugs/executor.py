@@ -151,7 +151,7 @@ def checkpoint_without_files(patch: Patch) -> None:
     patch.set(ScriptDirectory, "for_checkpoint", lambda self: None)
 
 
-@plant(EXECUTOR, "outputs")
+@plant(EXECUTOR, "outputs", "holder of files lost")
 def files_of_another_attempt(patch: Patch) -> None:
     """A call gets the value from the log, and the files of the attempt that has recomputed its result."""
 

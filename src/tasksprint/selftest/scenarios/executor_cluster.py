@@ -5,6 +5,7 @@ from typing import Any
 
 from tasksprint.client.data.channels import Channels
 from tasksprint.client.data.direct_calls import ActorCall
+from tasksprint.client.data.fetch_server import FetchServer
 from tasksprint.client.data.ranges import Range
 from tasksprint.client.logs.output_queue import OutputQueue
 from tasksprint.limits import RETURN_MS
@@ -20,6 +21,7 @@ from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 from tasksprint.sim.scenarios.script_cluster import ScriptCluster
 from tasksprint.view.actors import saved_states
 from tasksprint.view.state import task_pages
+from tasksprint.worker.file_requests import FILES
 
 SHOWN_CHARS = 2_000  # How much of the script's stderr a failure shows.
 
@@ -51,6 +53,23 @@ class ExecutorCluster(ScriptCluster, CheckedCluster):
             patch.wrap(Range, "take", self._cutting)
         if self.world.has("answers cut", not self.world.about and self.world.seed % 8 == 7):
             patch.wrap(OutputQueue, "take", self._cutting_answers)
+        if self.world.has("holder of files lost", not self.world.about and self.world.seed % 8 == 6):
+            patch.wrap(FetchServer, "_fetches", self._losing_holder)
+
+    def _losing_holder(self, fetches: Callable[..., None]) -> Callable[..., None]:
+        """Sometimes crash a client that is asked for a call's files, for so long that the call runs again."""
+        world = self.world
+
+        def lose(name: str) -> None:
+            self.network.break_connections_of(name, 1)
+            world.after(0, self.client_faults.crash, next(it for it in self.clients if it.name == name), 4 * SECOND_US)
+
+        def handle(server: FetchServer, link: Any, message: Any, now_ms: int) -> None:
+            if getattr(message, "key", "") == FILES and world.chance(300):
+                world.injector.inject("holder of files lost", lose, running_host())
+            fetches(server, link, message, now_ms)
+
+        return handle
 
     def _cutting_answers(self, take: Callable[[OutputQueue], Any]) -> Callable[[OutputQueue], Any]:
         """Sometimes break a client's connections while it sends something to the script."""
