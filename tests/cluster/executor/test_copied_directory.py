@@ -340,12 +340,13 @@ def test_a_new_file_outside_the_outputs_is_discarded_with_a_warning(remote, capl
 
 
 @pytest.mark.slow
-def test_in_the_home_directory_only_calls_that_read_files_raise(remote, monkeypatch):
+def test_in_the_home_directory_only_calls_that_read_unnamed_files_raise(remote, monkeypatch):
     write(".", {"data.csv": "1"})
     monkeypatch.setenv("HOME", os.getcwd())
     with Executor(**remote) as ex:
         assert (ex.submit(abs, -1).result(), ex.submit(fill, "new").result(), read("new")) == (1, None, "www")
-        for call in [(len, "data.csv"), (len, os.path.abspath("data.csv")), (lambda: glob.glob("*.csv"),)]:
+        assert (ex.submit(len, "data.csv").result(), ex.submit(read, "data.csv").result()) == (8, "1")
+        for call in [(lambda: read("data.csv"),), (lambda: glob.glob("*.csv"),)]:
             with pytest.raises(RuntimeError, match=r"the home directory.*files="):
                 ex.submit(*call).result()
 
