@@ -58,7 +58,7 @@ print(json.dumps(list(sys.modules)))
 """)
     ours = {name.removeprefix("tasksprint.") for name in imported if name.startswith("tasksprint.")}
     features = (
-        "executor.actors", "executor.caching", "executor.dask", "executor.resume", "legacy", "storage", "transfer",
+        "executor.actors", "executor.caching", "executor.dask.", "executor.resume", "legacy", "storage", "transfer",
         "transport.tls", "trees", "worker.actors", "worker.directory", "worker.letters", "worker.process",
         "mirror.receiver", "mirror.copies.script.", "mirror.imports.imported_modules", "mirror.modules.module_state",
     )  # fmt: skip
