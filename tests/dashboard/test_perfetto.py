@@ -55,7 +55,7 @@ def timeline() -> Timeline:
     tasks.append(Span(FAILED, 2, 1, 2, "</script>", 1_000.0, 1_000.001))
     fetch = Span(FETCHED, 7, 1, 0, "10.0.0.2:1", 1_000.0, 1_000.002, size=1 << 20)
     machine = MachineTimeline("c" * 20, "10.0.0.1:1", 2, "node7", tasks, [fetch])
-    return Timeline("1" * 32, "job", [machine], [("10.0.0.1:7", 999.9, 1_000.0, 201)], [(900.0, 1, 1)])
+    return Timeline("1" * 32, "job", [machine], deciding=[("10.0.0.1:7", 999.9, 1_000.0, 201)], leads=[(900.0, 1, 1)])
 
 
 @pytest.fixture
