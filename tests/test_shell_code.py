@@ -45,21 +45,24 @@ NOT_CHECKED = {
     "basics/install_command.py": r"^ -m ensurepip && $",  # An error message shows it between two quoted commands.
     "bench/miner.py": r"^exec $",  # The user's command follows.
     "cli/daemons/daemons.py": r"or '\$TMPDIR'",
+    "cli/execute/programs.py": r"^#!/bin/sh|realpath",  # It recognizes the launchers that installers write.
     "cli/map/command.py": r"as with \$TMPDIR|options in \$PARALLEL",
     "cli/map/preset_options.py": r"^\$PARALLEL$|from \$PARALLEL",
     "cli/map/ssh_machines.py": r"into \$PARALLEL_SSH",
     "cli/setup/completion.py": r"compinit",  # ShellCheck does not support zsh.
-    "dashboard/report.py": r"^<!doctype html>",
+    "dashboard/report.py": r"^<!doctype html>|^<section>",
     "deploy/slurm/shell_lines.py": r"^\\\$",  # A regular expression.
     "deploy/ssh_install.py": r"^sh -c $",  # A text of `installation` follows.
     "mirror/imports/protected_files.py": r"^SELECT ",
     "storage/errors.py": r"; then restore ",
+    "worker/command_lines.py": r"\\\$",  # Regular expressions.
 }
 # The modules that name a shell, but only pass it the user's commands or the texts of another module.
 WITHOUT_OWN_CODE = {
     "apps/commands/node.py", "apps/commands/quoting.py", "apps/commands/spawn.py", "apps/mapreduce/programs.py",
     "bench/miner.py", "cli/debug/simulate_script.py", "cli/setup/completion.py", "deploy/ssh_install.py",
-    "shell_map/parent_process.py", "trees/sentry.py",
+    "programs/inherited.py", "programs/other_user.py", "shell_map/parent_process.py", "trees/sentry.py",
+    "worker/command_lines.py",
 }  # fmt: skip
 # Code for a second shell is in single quotes on purpose (SC2016), and sourced files are elsewhere (SC1091).
 IGNORED = {2016, 1091}

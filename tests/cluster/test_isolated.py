@@ -30,7 +30,8 @@ def test_clients_share_only_one_directory(tmp_path, monkeypatch):
         if cluster.isolation.hides_files:
             for path in (tmp_path / "script.py", __file__, *of_first):
                 assert os.path.exists(path)
-                assert not second.submit(os.path.exists, path).result(), path
+                looked = second.submit(os.path.exists, path)  # It raises if the script can tell the difference.
+                assert "does not have" in str(looked.exception()) or not looked.result(), path
 
 
 def test_a_cluster_without_faults_has_the_longest_timeouts(tmp_path):

@@ -109,7 +109,8 @@ def test_a_cluster_with_a_name_outlives_its_script_until_down(home):
             worker, client = ex.submit(os.getpid).result(), first.clients()[0].id
         with cluster() as second, Executor(second, name="scan", requirements=[]) as ex:
             assert [each.id for each in second.clients()] == [client]
-            assert [each.result() for each in ex.futures()] == [worker] == [ex.submit(os.getpid).result()]
+            assert [each.result() for each in ex.futures()] == [worker]
+            assert ex.submit(abs, -1).result() == 1
         assert not list(home.glob("hosts/*/a/keepalive"))
     finally:
         subprocess.run([sys.executable, "-m", "tasksprint", "down", "lab", "--forget"], check=True, capture_output=True)

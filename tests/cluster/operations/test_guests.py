@@ -133,7 +133,7 @@ def work(folder):
 if __name__ == "__main__":
     with tasksprint.Executor("login") as ex, tempfile.TemporaryDirectory() as folder:
         print(ex.submit(os.path.expandvars, "/scratch/$USER/out").result())
-        print(f"name {folder!r} in outputs=" in str(ex.submit(work, folder).exception()))
+        print(ex.submit(work, folder).result(), os.listdir(folder))
     with tempfile.TemporaryDirectory() as folder, tasksprint.Executor("login", outputs=[folder]) as ex:
         print(ex.submit(work, folder).result(), os.listdir(folder))
 """
@@ -150,4 +150,4 @@ def test_a_guests_call_has_a_login_and_loses_no_file_in_the_scripts_temporary_di
         token = cluster.command("token", "--role", "submitter", "--user", "bob").strip()
         bob = {"TASKSPRINT_HOME": str(tmp_path / "bob")}
         assert done_here("login", token, folder=project, environment=bob).returncode == 0
-        assert script(project, TEMPORARY, **bob).stdout == "/scratch/account/out\nTrue\nNone ['part']\n"
+        assert script(project, TEMPORARY, **bob).stdout == "/scratch/account/out\n" + "None ['part']\n" * 2
