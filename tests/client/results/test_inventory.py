@@ -64,18 +64,22 @@ def test_unacknowledged_batch_is_resent_after_a_reconnect() -> None:
     assert offers(harness) == [(2, [4, 3]), (3, [6, 5])]
 
 
-def test_result_in_an_unacknowledged_batch_is_not_dropped() -> None:
-    """Otherwise the coordinators would drop the result, then learn that this client holds it, and rely on it."""
+def test_a_drop_waits_for_the_full_update_that_follows_the_inventory() -> None:
+    """The coordinators may drop a result, then learn that this client holds it, and rely on it."""
     harness = ClientHarness(held={JOB_ID: earlier(5)})
     registered(harness)
     harness.view(INFO, keep(5, 4), whole=True)
     harness.take()
     harness.view(Drop(JOB, 3, 1), Drop(JOB, 5, 1))
-    assert [each.task for each in harness.take(effects.DropResult)] == [5]  # type: ignore[union-attr]
     harness.receive(wire.Offered(7, 1))
+    harness.view(Drop(JOB, 1, 1))  # An acknowledgement can overtake an earlier change.
     harness.receive(wire.Offered(7, 2))
-    harness.view(INFO, keep(4), whole=True)
-    assert [each.task for each in harness.take(effects.DropResult)] == [1, 2, 3]  # type: ignore[union-attr]
+    harness.view(Drop(JOB, 2, 1))
+    assert not harness.take(effects.DropResult)
+    harness.view(INFO, keep(4, 2, 1), whole=True)
+    assert [each.task for each in harness.take(effects.DropResult)] == [3, 5]  # type: ignore[union-attr]
+    harness.view(Drop(JOB, 4, 1))
+    assert [each.task for each in harness.take(effects.DropResult)] == [4]  # type: ignore[union-attr]
 
 
 def test_nothing_is_dropped_before_the_inventory_is_complete() -> None:

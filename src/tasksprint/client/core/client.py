@@ -321,7 +321,9 @@ class ClientCore:
                 if attempt is not None:
                     self._end(attempt)
             case Drop():
-                if not self._inventory.is_in_flight(job.info.job_id, change.task, change.attempt):
+                # The coordinators may learn of the result from the inventory after they have sent this, and then rely
+                # on it. If they do not need it, the full update that follows the inventory omits it.
+                if self._inventory.is_complete and not self.session.needs_full_update:
                     self.results.drop(change.job, change.task, change.attempt)
             case Keep():
                 self.results.restore(change)

@@ -36,8 +36,6 @@ class Inventory:
         self._left: list[tuple[str, SegmentedDict, list[int]]] = []
         # The batches that were sent but not acknowledged, with their numbers.
         self._in_flight: deque[InventoryBatch] = deque()
-        # The (job id, task, attempt) of the results in each unacknowledged batch.
-        self._named: dict[int, set[tuple[str, int, int]]] = {}
         self._part = 0
 
     @property
@@ -50,7 +48,6 @@ class Inventory:
         self._first = None
         self._left.clear()
         self._in_flight.clear()
-        self._named.clear()
 
     def first(self) -> list[Held]:
         """Return the results to send with the registration."""
@@ -72,7 +69,6 @@ class Inventory:
             part = self._next()
             found.append(InventoryBatch(self._part, part))
             self._in_flight.append(found[-1])
-            self._named[self._part] = {(one.job_id, task, attempt) for one in part for task, attempt, _ in one.results}
         return found
 
     def unacknowledged(self) -> list[InventoryBatch]:
@@ -84,16 +80,7 @@ class Inventory:
         if not self._in_flight or self._in_flight[0].number != part:
             return False  # This is a duplicate acknowledgement.
         self._in_flight.popleft()
-        del self._named[part]
         return self.is_complete
-
-    def is_in_flight(self, job_id: str, task: int, attempt: int) -> bool:
-        """Return whether the result is listed in a batch that the leader has not acknowledged.
-
-        Such a result must not be dropped yet: the coordinators may rely on it once the batch arrives. If they do not
-        need the result, their next full update will omit it, and it is dropped then.
-        """
-        return any((job_id, task, attempt) in names for names in self._named.values())
 
     def _next(self) -> list[Held]:
         """Return the next batch of results, skipping those that have been dropped in the meantime."""
