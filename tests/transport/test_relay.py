@@ -10,7 +10,7 @@ from tests.transport.user import User, identity
 from tests.waiting import wait_until_async
 
 from tasksprint.limits import LINK_BUFFER_BYTES, MIB
-from tasksprint.transport import LinkAbsent, LinkError, Server, connect_once
+from tasksprint.transport import LinkAbsent, LinkError, Server, connect_once, dialer
 from tasksprint.transport.dialer import request_relay
 from tasksprint.transport.relay import Receiver, Splice, relay_handlers
 from tasksprint.wire.messages import encode
@@ -107,6 +107,28 @@ def test_a_request_is_given_up_when_the_client_has_to_connect_to_its_coordinator
             await asking
         assert not me.routes.requests
         await coordinator.close()
+
+    asyncio.run(main())
+
+
+def test_a_relay_is_requested_again_while_the_direct_attempt_hangs(monkeypatch):
+    async def main():
+        async with relayed() as site:
+            errors, connect = [LinkError("the client is not connected")], dialer._connect
+
+            async def behind_firewall(link, host, port):
+                await (asyncio.Event().wait() if f"{host}:{port}" == site.address else connect(link, host, port))
+
+            async def failing_once(*arguments):
+                if errors:
+                    raise errors.pop()
+                return await request_relay(*arguments)
+
+            monkeypatch.setattr(dialer, "_connect", behind_firewall)
+            monkeypatch.setattr(dialer, "request_relay", failing_once)
+            link = await connect_once(site.address, "fetch", site.me, User().handlers, timeout_ms=20_000)
+            assert link.up and not errors
+            link.close()
 
     asyncio.run(main())
 

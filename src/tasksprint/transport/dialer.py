@@ -24,7 +24,7 @@ from tasksprint.transport.link import (
     dialing,
 )
 from tasksprint.transport.relay import RELAY, Receiver, RelayTransport, relay_handlers
-from tasksprint.transport.routes import HEAD_START_MS
+from tasksprint.transport.routes import HEAD_START_MS, RELAY_AGAIN_MS
 from tasksprint.transport.server import Server, parse_address
 from tasksprint.wire.messages import encode
 from tasksprint.wire.relay_messages import CallBack, RelayRequest, decode_reply
@@ -194,13 +194,20 @@ async def _open_detour(
             await has_failed.wait()
     if direct.has_connected:
         await has_failed.wait()
-    try:
-        outer = await request_relay(entry, RelayRequest(address), identity)
-    except LinkError as error:
-        return str(error)
-    if not direct.has_connected:
-        direct.give_up()
-    return outer
+    while True:
+        try:
+            outer = await request_relay(entry, RelayRequest(address), identity)
+        except LinkError as error:
+            # The peer or the leader may be back long before an attempt that a firewall ignores has timed out.
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(has_failed.wait(), RELAY_AGAIN_MS / 1_000)
+            if has_failed.is_set() or direct.has_connected:
+                return str(error)
+            entry = identity.routes.entry_to(address, "fetch") or entry
+        else:
+            if not direct.has_connected:
+                direct.give_up()
+            return outer
 
 
 async def _attach(outer: Link, inner: Link) -> None:

@@ -11,6 +11,7 @@ ENTRY_KINDS = ("client", "submit")  # A coordinator that accepts one of these co
 ENTRIES_MAX = 8
 REACHED_MAX = 16_384
 HEAD_START_MS = 250  # A relay is requested when TCP has not connected directly within this time.
+RELAY_AGAIN_MS = 500  # The pause before a request that has failed is repeated.
 
 
 def is_enabled() -> bool:
