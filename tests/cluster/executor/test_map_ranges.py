@@ -70,12 +70,16 @@ def ranges():
     assert sizes
 
 
+def held_back(executor):
+    """Return a context in which the session sends nothing, so that the first items wait for the others."""
+    executor._session.directory.for_call()  # This waits for the session's thread, which may need the lock.
+    return executor._session.thread.lock
+
+
 def outcomes(executor, function, *iterables):
     """Return the value or the exception of every item, whereas `map` stops at the first exception."""
     submitter = executor._submission.submitter(function, None, None)
-    executor._session.directory.for_call()  # This waits for the session's thread, which may need the lock.
-    # The lock keeps the session from sending the first items before the others are there.
-    with executor._session.thread.lock:
+    with held_back(executor):
         items = [submitter.submit(each) for each in zip(*iterables, strict=True)]
     return [item.exception(TIMEOUT_S) or item.result() for item in items]
 
@@ -237,7 +241,7 @@ def until(path):
 
 def test_a_slow_item_holds_up_neither_earlier_results_nor_later_items(executor, ranges, folder):
     wait = until(folder / "go")
-    with executor._session.thread.lock:
+    with held_back(executor):
         results = executor.map(logged(folder, lambda n, _: wait() if n == 10 else n), range(20), timeout=TIMEOUT_S)
     assert list(itertools.islice(results, 10)) == list(range(10))
     wait_until(lambda: (folder / "11").exists(), "the item after the slow one has run")
@@ -262,7 +266,7 @@ def test_tasks_that_are_queued_behind_a_slow_item_move_to_an_idle_worker(local, 
 def test_a_timeout_cancels_the_items_that_have_not_started(ranges, tmp_path):
     wait = until(tmp_path / "go")
     with Executor(1) as executor:
-        with executor._session.thread.lock:
+        with held_back(executor):
             results = executor.map(logged(tmp_path, lambda n, _: n != 10 or wait()), range(COUNT), timeout=0)
         wait_until((tmp_path / "10").exists, "the slow item has started")
         with pytest.raises(TimeoutError):
@@ -276,7 +280,7 @@ def test_a_timeout_cancels_the_items_that_have_not_started(ranges, tmp_path):
 def test_shutdown_cancels_the_items_that_have_not_started(ranges, tmp_path):
     wait = until(tmp_path / "go")
     with Executor(1) as executor:
-        with executor._session.thread.lock:
+        with held_back(executor):
             results = executor.map(logged(tmp_path, lambda n, _: n != 10 or wait()), range(COUNT))
         wait_until((tmp_path / "10").exists, "the slow item has started")
         executor.shutdown(wait=False, cancel_futures=True)
@@ -428,7 +432,7 @@ def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(tmp_path, rang
                 wait()
             return number
 
-        with executor._session.thread.lock:
+        with held_back(executor):
             results = executor.map(logged(folder, slow_once), range(COUNT), timeout=TIMEOUT_S)
         assert list(itertools.islice(results, 10)) == list(range(10))
         machine = folder / "machine"

@@ -56,6 +56,7 @@ def act(folder, number, what):
 
 
 def submit_all(ex, folder, *whats, **options):
+    ex._session.directory.for_call()  # This waits for the session's thread, which may need the lock.
     with ex._session.thread.lock:  # The session takes no batch before all calls are there.
         return [ex.options(**options).submit(act, str(folder), *each) for each in enumerate(whats)]
 
