@@ -27,9 +27,10 @@ def cluster(tmp_path_factory):
         if not cluster.isolation.hides_files:
             pytest.skip("this test needs mount namespaces")
         mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
-        with cluster.executor() as executor:
-            if executor.options(labels=["client-1"]).submit(subprocess.call, mount).result(TIMEOUT_S):
-                pytest.skip("a node may not mount a file system here")
+        small_disk(cluster).mkdir(exist_ok=True)
+        as_user = ["--user", "--preserve-credentials", "--keep-caps"] if os.geteuid() else []
+        if subprocess.call(["nsenter", "--target", str(cluster.clients["client-1"].pid), "--mount", *as_user, *mount]):
+            pytest.skip("this user may not mount a file system here")
         yield cluster
 
 
