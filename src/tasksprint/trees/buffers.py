@@ -1,6 +1,6 @@
 """Python's buffers of the files that calls leave open.
 
-They are flushed after each call. What it has written would otherwise count for a later call, or be lost with the
+They are flushed after each call. What a call has written would otherwise count for a later one, or be lost with the
 machine although the call is done.
 """
 

@@ -406,7 +406,7 @@ class CallDirectory:
     # --- Events ---
 
     def is_touched(self) -> bool:
-        """Return whether the call may have changed something. This takes a microsecond."""
+        """Flush the open files, and return whether the call may have changed something. This is quick."""
         self._buffers.flush()
         return bool(self._own.mapped) or self._has_events() or self._is_borrowing()
 

@@ -51,7 +51,7 @@ class ReplacedExecutor(Executor):
         return None if self._placement.settings.get("address") is None else self._compute
 
     def _compute(self, graph: Any, keys: Any, **options: Any) -> Any:
-        """Dask would send the globals of the graph's functions, whereas this Executor's workers may lack them."""
+        """Use a new Executor with the mirror, because the graph may need globals that spawned workers lack."""
         settings: dict[str, Any] = {**self._placement.settings, **self._start, "resume": None}
         with Executor(**settings) as executor:
             return executor(graph, keys, **options)
