@@ -40,6 +40,7 @@ def test_an_acknowledged_job_survives_a_lost_and_a_corrupt_data_directory(tmp_pa
         async with running_cluster(tmp_path / "cluster", replicas=3, clients=0, supervise=False) as harness:
             folder = harness.cluster.folder
             await harness.leader()
+            await wait_for_status(harness, 3, "waits", "")  # The other two can elect a leader while its disk is empty.
             await harness.kill("coordinator-3")
             job = await harness.start(spec, program)  # Only coordinators 1 and 2 store the job.
             await harness.kill("coordinator-1", "coordinator-2")

@@ -24,13 +24,7 @@ slow = pytest.mark.slow
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with isolated_cluster(tmp_path_factory.mktemp("full")) as cluster:
-        if not cluster.isolation.hides_files:
-            pytest.skip("this test needs mount namespaces")
-        mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
-        small_disk(cluster).mkdir(exist_ok=True)
-        as_user = ["--user", "--preserve-credentials", "--keep-caps"] if os.geteuid() else []
-        if subprocess.call(["nsenter", "--target", str(cluster.clients["client-1"].pid), "--mount", *as_user, *mount]):
-            pytest.skip("this user may not mount a file system here")
+        mount_small_disk(cluster)
         yield cluster
 
 
@@ -68,6 +62,16 @@ def first_on_small(cluster):
 
 def small_disk(cluster):
     return Path(f"/proc/{cluster.clients['client-1'].pid}/root{cluster.folder}/client-1/data/jobs")
+
+
+def mount_small_disk(cluster):
+    if not cluster.isolation.hides_files:
+        pytest.skip("this test needs mount namespaces")
+    mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
+    small_disk(cluster).mkdir(exist_ok=True)
+    as_user = ["--user", "--preserve-credentials", "--keep-caps"] if os.geteuid() else []
+    if subprocess.call(["nsenter", "--target", str(cluster.clients["client-1"].pid), "--mount", *as_user, *mount]):
+        pytest.skip("this user may not mount a file system here")
 
 
 def small_files(cluster):
@@ -212,10 +216,7 @@ def test_a_call_that_fills_the_only_disk_gets_a_note_with_the_directory(cluster)
 @slow
 def test_a_directory_that_fits_nowhere_names_the_disk(tmp_path):
     with isolated_cluster(tmp_path, clients=1) as cluster:
-        mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
-        with cluster.executor(files=[]) as executor:
-            if not cluster.isolation.hides_files or executor.submit(subprocess.call, mount).result(TIMEOUT_S):
-                pytest.skip("a node may not mount a file system here")
+        mount_small_disk(cluster)
         Path("data").write_bytes(os.urandom(LARGE))
         with cluster.executor(files=["data"]) as executor:
             error = executor.submit(int).exception(2 * TIMEOUT_S)
