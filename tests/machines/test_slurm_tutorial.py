@@ -26,6 +26,7 @@ pytestmark = [
 TUTORIAL = Path(__file__).parents[2] / "docs" / "start" / "script.md"
 CALLS = 10
 SLURMD_PORT = 6818
+SHARED = "/mnt"  # Where the hosts see the test's directory. The laptop's user is a guest, who has a /tmp of their own.
 # Each attempt of a call leaves a file that names its host, and waits until the test has injected all faults.
 HOLD = """
     import os, pathlib, time, uuid
@@ -60,7 +61,7 @@ class Copy:
     def __init__(self, host: Host, version: str, shared: Path) -> None:
         self.host, self.starts = host, shared / f"starts-{host.name}"
         self.starts.mkdir()
-        hold = HOLD.format(starts=str(self.starts), gate=str(shared / "gate"))
+        hold = HOLD.format(starts=f"{SHARED}/{self.starts.name}", gate=f"{SHARED}/gate")
         (project := host.folder / "project").mkdir()  # A home directory is never sent.
         (project / "scan.py").write_text(tutorial_script(version, hold))
         self.process = host.spawn("env", f"--chdir={project}", sys.executable, "scan.py")
@@ -83,6 +84,8 @@ def start_site(network: Network, shared: Path) -> tuple[Host, Host]:
     (shared / "bin" / "module").write_text(f'#!/bin/sh\necho "$@" > {shlex.quote(str(shared / "modules"))}\n')
     (shared / "bin" / "module").chmod(0o755)
     login.environment |= {"TASKSPRINT_HOME": str(shared / "state"), "PATH": f"{shared / 'bin'}:/usr/sbin:/usr/bin:/bin"}
+    for host in network.hosts.values():
+        host.run("mount", "--bind", str(shared), SHARED)
     create_keys(network.folder)
     start_sshd(login, network.folder)
     accept_only(login, laptop, 22)
