@@ -340,6 +340,9 @@ COMMON = {
 
 @pytest.mark.parametrize("name", COMMON)
 def test_all_workers_have_the_scripts_plain_random_data(tmp_path, name):
+    for library in "pandas", "scipy":
+        if library in COMMON[name]:
+            pytest.importorskip(library)
     (tmp_path / "lab.py").write_text(f"{IMPORTS}{COMMON[name]}\ndef look(): return list(X)")
     text = """
         import lab, tasksprint
