@@ -261,3 +261,40 @@ with Cluster.local(slots=1) as cluster, Executor(cluster) as ex:
     print(list(ex.map(square, range(3))))
 """
     assert printed(run(sys.executable, "main.py", text=text)) == [0, 1, 4]
+
+
+HASHED = """
+import multiprocessing, os, subprocess
+from concurrent.futures import ProcessPoolExecutor
+
+def has(table, word):
+    with open("ran", "a") as file:
+        file.write(".")
+    return hash(word) in table and hash(word) in TABLE
+
+if __name__ == "__main__":
+    TABLE = {hash("ash")}
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+        found = pool.submit(has, TABLE, "ash").result()
+    print(str(found).lower(), os.getenv("PYTHONHASHSEED"), subprocess.getoutput("echo ${PYTHONHASHSEED-unset}"))
+"""
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_pool_that_forks_has_the_scripts_hashes_and_no_child_inherits_the_seed(run, request, is_remote, monkeypatch):
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    variables = request.getfixturevalue("remote") if is_remote else {}
+    expected = outcome(run(sys.executable, "main.py", text=HASHED))
+    assert outcome(run(*EXEC, "main.py", variables=variables)) == expected == (0, "true None unset\n", "")
+
+
+def test_the_hash_seed_repeats_no_recorded_call(run, tmp_path):
+    text = HASHED.replace('open("ran", "a")', 'open(2, "w", closefd=False)')
+    first, second = (run(*EXEC, "--resume", "record", "main.py", text=text) for _ in range(2))
+    assert (first.stdout[:4], second.stdout[:4]) == ("true", "true")
+    assert first.stderr == "." and not second.stderr.startswith(".")
+
+
+@pytest.mark.parametrize(("options", "variables"), [([], {"PYTHONHASHSEED": "7"}), (["--env", "PYTHONHASHSEED=7"], {})])
+def test_the_users_own_hash_seed_applies_to_both(run, options, variables):
+    assert run(*EXEC, *options, "main.py", text=HASHED, variables=variables).stdout.startswith("true")

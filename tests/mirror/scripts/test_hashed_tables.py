@@ -141,49 +141,28 @@ def test_a_script_without_a_guard_gets_the_error_only_for_calls_that_reach_the_t
 
 
 PASSING = """
-import functools, tasksprint
+import tasksprint
 WORDS = ["ash", "birch", "cedar"]
-def bucket(word): return hash(word) % 99_999
-def build(words): return {{bucket(it) for it in words}}
-def has(table, word): return bucket(word) in table
-def size(table, _): return len(table) > 0
-def keep(table): globals()["KEPT"] = table
-def main():
-    table = build(WORDS)
-    with tasksprint.Executor(1, {options}) as ex:
-        {lines}
-        print(sum(found))
+def has(table, word): return hash(word) in table
 if __name__ == "__main__":
-    main()
+    with tasksprint.Executor(1) as ex:
+        print(sum(ex.map(has, [set(map(hash, WORDS))] * 3, WORDS)))
 """
-PASSED = {
-    "submit": "found = [ex.submit(has, table, it).result() for it in WORDS]",
-    "generator": "found = (ex.submit(has, table, it).result() for it in WORDS)",
-    "map": "found = ex.map(has, [table] * 3, WORDS)",
-    "partial": "found = ex.map(functools.partial(has, table), WORDS)",
-    "put": "sent = ex.put(table); found = ex.map(has, [sent] * 3, WORDS)",
-    "closure": "found = ex.map(lambda it: hash(it) % 99_999 in table, WORDS)",
-    "initargs": "found = ex.map(lambda it: has(KEPT, it), WORDS)",
-}
-NOT_PASSED = {
-    "built by a call": "other = ex.submit(build, WORDS).result(); found = ex.map(has, [other] * 3, WORDS)",
-    "built by map": "other = set(ex.map(bucket, WORDS)); found = ex.map(has, [other] * 3, WORDS)",
-    "built by a lambda": "other = set(ex.map(lambda it: bucket(it), WORDS)); found = ex.map(has, [other] * 3, WORDS)",
-    "not searched": "found = ex.map(size, [table] * 3, WORDS)",
-}
+SHARDED = """
+import tasksprint
+def distinct(lines): return len({hash(line) for line in lines})
+if __name__ == "__main__":
+    shards = [[], []]
+    for line in "a b c a b d".split():
+        shards[hash(line) % 2].append(line)
+    with tasksprint.Executor(1) as ex:
+        print(sum(ex.map(distinct, shards)))
+"""
 
 
-@pytest.mark.parametrize("name", PASSED)
-def test_searching_a_table_among_the_arguments_is_an_error(tmp_path, name):
-    options = "initializer=keep, initargs=(table,)" * (name == "initargs")
-    with refused("has computed the argument table with `hash`"):
-        script(tmp_path, PASSING.format(lines=PASSED[name], options=options))
-
-
-@pytest.mark.parametrize("name", NOT_PASSED)
-def test_an_argument_with_the_workers_hashes_or_without_a_search_is_not_refused(tmp_path, name):
-    assert script(tmp_path, PASSING.format(lines=NOT_PASSED[name], options="")).stdout == "3\n"
+def test_a_call_may_hash_arguments_that_the_script_has_arranged_by_hash(tmp_path):
+    assert script(tmp_path, SHARDED).stdout == "4\n"
 
 
 def test_a_table_among_the_arguments_works_with_a_shared_seed(tmp_path):
-    assert script(tmp_path, PASSING.format(lines=PASSED["map"], options=""), PYTHONHASHSEED="7").stdout == "3\n"
+    assert script(tmp_path, PASSING, PYTHONHASHSEED="7").stdout == "3\n"

@@ -22,6 +22,8 @@ REQUEST = "TASKSPRINT_EXEC"  # It has the options, which may be secret and so st
 
 def main() -> None:
     request = json.loads(os.environ.pop(REQUEST))
+    if request.get("has_added_seed"):  # The interpreter has read it, and the program's children must not inherit it.
+        del os.environ["PYTHONHASHSEED"]
     settings, name = request["settings"], sys.argv[1]
     del sys.argv[0]
     try:

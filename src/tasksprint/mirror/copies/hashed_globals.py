@@ -1,4 +1,4 @@
-"""Lists the globals and arguments of a call that the script has computed with `hash`, for `text_hashes`."""
+"""Lists the globals of a call that the script has computed with `hash`, for `text_hashes`."""
 
 from collections.abc import Sequence
 from types import ModuleType, NoneType
@@ -18,8 +18,7 @@ def among(needs: Sequence[Pickled], used: Checked, snapshots: ModuleSnapshots) -
     """Return None if the call has nothing of the kind, or does not use `hash`, or the initializer computes it again."""
     script = snapshots.read_script()
     found = sorted(script.hashed_globals - snapshots.hashed_by_initializer)
-    passed = [f"the argument {name}" for name in sorted(script.hashed_arguments)]
-    if not (found or passed):
+    if not found:
         return None
     pickles = [*needs, *(each.pickled for each in used.values())]
     has_modules = any(each.modules for each in pickles)
@@ -32,7 +31,7 @@ def among(needs: Sequence[Pickled], used: Checked, snapshots: ModuleSnapshots) -
     of_modules = [f"{module}.{name}" for module, name in found if module not in SCRIPT_NAMES and has_modules]
     # A module's object gets the script's state even after an import.
     importable = [name for name in own if not used[name].generation and _is_only_of_top_level(name, script)]
-    return Hashed(hash(PROBE), names, importable) if (names := own + of_modules + passed) else None
+    return Hashed(hash(PROBE), names, importable) if (names := own + of_modules) else None
 
 
 def _is_only_of_top_level(name: str, script: ScriptCode) -> bool:

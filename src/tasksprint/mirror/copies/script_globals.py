@@ -101,7 +101,7 @@ class ScriptGlobals:
     def _follows_from_seals(self, roots: frozenset[str], needed: Checked, checked: Checked) -> bool:
         """Return whether a table without optional entries stays the same while `_state` and the checked globals do."""
         names = roots.union(*[found.pickled.names for found in needed.values()])
-        has_hashes = self._snapshots.script.hashed_globals or self._snapshots.script.hashed_arguments
+        has_hashes = self._snapshots.script.hashed_globals
         is_dynamic = bytecode.ANY_GLOBAL in names or bytecode.ANY_CLASS in names or has_hashes
         has_flaws = any(each.flaws.loss is not None or each.flaws.changed_cache for each in needed.values())
         return not (is_dynamic or has_flaws) and checked.items() <= self._versions.latest.items()

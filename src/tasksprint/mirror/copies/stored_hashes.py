@@ -25,7 +25,9 @@ FIELDS_MAX = 5  # A stored hash is compared with that of every tuple of the firs
 
 def is_seed_shared(is_local: bool) -> bool:
     """Return whether texts have the script's hashes in the workers, which have the seed 0 unless they inherit one."""
-    seed = os.environ.get("PYTHONHASHSEED", "") if is_local else "0"
+    seed = os.environ.get("PYTHONHASHSEED", "0") if is_local else "0"
+    if sys.flags.ignore_environment or (seed == "0" and sys.flags.hash_randomization):  # See `python -E` and `-R`.
+        return False
     return seed.isdigit() and seed == at_start().get("PYTHONHASHSEED")  # Setting it later does not affect the script.
 
 

@@ -28,7 +28,7 @@ class Hashed(NamedTuple):
     """It travels as a plain tuple."""
 
     probe: int  # The script's hash of PROBE.
-    names: Sequence[str]  # The globals of the script, those of modules as "module.name", and any arguments.
+    names: Sequence[str]  # The globals of the script, and those of modules as "module.name".
     importable: Sequence[str]  # Those of them that the script has not changed since its top level.
 
 

@@ -16,12 +16,6 @@ from tasksprint.pickling.effects import ASSIGNS, CALLS, DEFINITION, DROPS, READS
 FUNCTIONS_MAX = 2_000
 _FILLING = frozenset(["add", "append", "extend", "insert", "setdefault", "sort", "update"])
 _APPLYING = frozenset(["filter", "map", "max", "min", "sort", "sorted"])  # They call a function that they are given.
-# The functions and methods whose arguments go to workers.
-_SENDING = frozenset([
-    "Executor", "Parallel", "Pool", "ProcessPoolExecutor", "actor", "actor_pool", "amap", "apply", "apply_async",
-    "asubmit", "imap", "imap_unordered", "map", "map_async", "named_actor", "put", "starmap", "starmap_async", "stream",
-    "submit",
-])  # fmt: skip
 
 
 class _Outcome(NamedTuple):
@@ -39,19 +33,9 @@ def hashed_globals(running: list[Code]) -> set[tuple[str, str]]:
     return flow.found
 
 
-def hashed_arguments(running: list[Code]) -> set[str]:
-    """Return each such variable, also a local one, that the code passes to calls."""
-    flow = _Flow(follows_calls=True)
-    for each in running:
-        flow.follow(each)
-    return flow.sent
-
-
 class _Flow:
-    def __init__(self, *, follows_calls: bool = False) -> None:
+    def __init__(self) -> None:
         self.found: set[tuple[str, str]] = set()
-        self.sent: set[str] = set()
-        self._follows_calls = follows_calls
         self._outcomes: dict[tuple[Any, ...], _Outcome] = {}
 
     def follow(self, code: Code, given: frozenset[str] = frozenset()) -> _Outcome:
@@ -63,14 +47,8 @@ class _Flow:
         inner_lines = {it.co_firstlineno for it in code.code.co_consts if self._is_hashing_inner(it, code)}
         for effect in code.effects:
             action, path, lines, _, arguments, _ = effect
-            if self._follows_calls and _is_sending(effect):
-                self.sent |= self._passed_by(code, effect, variables)
-                hashed_line = 0  # The result has the workers' hashes.
-                continue
             targets, returns_hash = self._of_call(code, effect, variables)
             has_inner = (DEFINITION,) in (path, *arguments) and not inner_lines.isdisjoint(lines)
-            if self._follows_calls and action != CALLS and path[-1] not in _APPLYING:
-                has_inner = False  # A lambda that is only stored or passed on has hashed nothing.
             used = arguments if action == ASSIGNS else (path, *arguments)
             if returns_hash or has_inner or any(self._is_hashed(code, each, variables) for each in used):
                 hashed_line = max(hashed_line, lines.stop - 1)
@@ -87,16 +65,6 @@ class _Flow:
                     filled.update(() if is_rebound else alias[:1])
         self._outcomes[key] = _Outcome(returns, frozenset(filled.intersection(effects.parameters(code.code))))
         return self._outcomes[key]
-
-    def _passed_by(self, code: Code, call: Effect, variables: set[str]) -> set[str]:
-        """Return the hashed variables in the lines of a call, and those that a closure may take along."""
-        inner = (it for it in code.code.co_consts if type(it) is CodeType and it.co_name == "<genexpr>")
-        paths = [(name,) for each in inner if each.co_firstlineno in call.lines for name in each.co_names]
-        paths += [(name,) for name in code.code.co_cellvars]
-        for each in (it for it in code.effects if it.lines.start in call.lines):
-            paths += [*each.arguments, *[each.path] * (each.action == READS)]
-        data = (each for each in paths if each[0] != "hash" and effects.RESULT not in each)
-        return {each[0] for each in data if self._is_hashed(code, each, variables)}
 
     def _is_hashing_inner(self, inner: Any, outer: Code) -> bool:
         """Return whether a constant is a generator expression or a lambda whose values may come from `hash`."""
@@ -140,11 +108,6 @@ class _Flow:
             self.found.add((str(code.scope.get("__name__")), name))
             if (first := code.definitions.get(name)) and first.action == effects.IMPORTS:
                 self.found.add(first.path[0].rpartition(".")[::2])
-
-
-def _is_sending(effect: Effect) -> bool:
-    path = effect.path[:-1] if effect.path[-1] == effects.RESULT else effect.path  # As in `Parallel()(tasks)`.
-    return effect.action in (CALLS, DROPS, effects.DECORATES) and path[-1] in _SENDING and path != ("map",)
 
 
 def _aliases(code: Code, path: Path) -> list[Path]:

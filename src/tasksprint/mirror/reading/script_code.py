@@ -206,11 +206,6 @@ class ScriptCode:
         """The module and the name of each global that the running code may have computed with `hash`."""
         return hash_flow.hashed_globals(self._running()) if self._uses_hash() else set()
 
-    @cached_property
-    def hashed_arguments(self) -> set[str]:
-        """The variables that the running code may have computed with `hash`, and passes to calls."""
-        return hash_flow.hashed_arguments(self._running()) if self._uses_hash() else set()
-
     def _uses_hash(self) -> bool:
         return "hash" in self.mentioned or bool(self.hashing_functions - {"__hash__"})
 
