@@ -20,7 +20,7 @@ from tasksprint.local.cluster import free_ports
 # The commit of each release, oldest first.
 RELEASES = {
     "0.1": "ebbcb8d", "0.2": "364c847", "0.3": "df646b4", "0.4": "7437485", "0.5": "c8efdbf", "0.6": "6f8200b",
-    "0.7": "2c67a63",
+    "0.7": "2c67a63", "0.8": "4535f56",
 }  # fmt: skip
 PREVIOUS = list(RELEASES)[-1]
 BUILD_TIMEOUT_S = 280
