@@ -69,7 +69,7 @@ __all__ = [
     "RecordFailed", "ResumeReport", "Scheduler", "Stream", "Task", "TaskFailed", "checkpoint", "count_words",
     "read_only", "replace_pools", "report", "restored", "resume_report", "task",
 ]  # fmt: skip
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "Actor": "executor.actors.handles",

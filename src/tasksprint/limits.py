@@ -13,7 +13,7 @@ KIB: Final = 1 << 10
 MIB: Final = 1 << 20
 
 # --- Versions ---
-RELEASE: Final = (0, 8)  # The first two numbers of `tasksprint.__version__`.
+RELEASE: Final = (0, 9)  # The first two numbers of `tasksprint.__version__`.
 # The version of the protocol between TaskSprint's own processes. Each new message type increases it.
 WIRE_VERSION: Final = 3
 WIRE_OLDEST: Final = 3  # The oldest protocol version that is still accepted.

@@ -26,7 +26,7 @@ def test_a_rule_changes_at_the_new_rules_entry() -> None:
 
 
 def test_only_the_versions_of_releases_are_accepted() -> None:
-    assert RULES.versions == [1, 5, 6, 7, 8, 9, 10, 11]
+    assert RULES.versions == [1, 5, 6, 7, 8, 9, 10, 11, 12]
     with pytest.raises(UnknownRules, match="version 3 of its rules, which belongs to no release"):
         Machine().apply(1, pack_entry([NewRules(3)]))
 

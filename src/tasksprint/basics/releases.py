@@ -9,7 +9,7 @@ from typing import Final
 from tasksprint.limits import RELEASE
 
 Release = tuple[int, int]
-PREVIOUS: Final = (0, 7)  # The only earlier release whose processes can connect to ours.
+PREVIOUS: Final = (0, 8)  # The only earlier release whose processes can connect to ours.
 UNNAMED: Final = (0, 6)  # Legacy: releases up to this one do not name themselves.
 
 

@@ -174,6 +174,6 @@ class Rulebook:
 
 
 RULES = Rulebook({
-    "window_per_slot": {1: 2},
+    "window_per_slot": {1: 2, 12: 2},  # A release has its version even if no rule changes in it.
     **{rule.name: {FIRST: False, rule.metadata["since"]: True} for rule in fields(Rules) if rule.metadata},
 })  # fmt: skip

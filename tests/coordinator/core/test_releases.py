@@ -74,7 +74,7 @@ def test_a_new_cluster_takes_jobs_although_a_coordinator_has_gone():
 def test_an_old_coordinator_is_named_and_old_commands_continue(cluster):
     cluster.cut.add(3)
     install(cluster, RULES, 1, 2)
-    assert submit(cluster) == THIS + "the coordinator at k3:1 has TaskSprint 0.7: upgrade the cluster"
+    assert submit(cluster) == THIS + "the coordinator at k3:1 has TaskSprint 0.8: upgrade the cluster"
     assert submit(cluster, PREVIOUS) == ""
 
 
@@ -92,7 +92,7 @@ def test_an_old_executor_keeps_its_job_but_can_neither_start_nor_take_one(cluste
     cluster.leader().link_closed(COMMAND)
     for name in ("named", "new"):
         assert opened(PREVIOUS, 2, name=name).error.startswith(
-            "this script has TaskSprint 0.7, but the cluster has 0.8"
+            "this script has TaskSprint 0.8, but the cluster has 0.9"
         )
     assert [each.calls.caller.session for each in cluster.leader().machine.running_jobs()] == [1]
     assert opened(PREVIOUS, 1, reconnecting=True).job == job
@@ -104,7 +104,7 @@ def test_a_coordinator_that_stays_away_is_named(cluster):
     install(cluster, RULES, 1, 2)
     assert submit(cluster) is None
     cluster.later(upgrade.GATHER_MS)
-    assert "k3:1 has not answered since the cluster had TaskSprint 0.7" in submit(cluster)
+    assert "k3:1 has not answered since the cluster had TaskSprint 0.8" in submit(cluster)
     cluster.tell(cluster.leader(), wire.ChangeMembers(1, 0, remove=3), COMMAND)
     cluster.later(1_000)
     assert submit(cluster) == ""
@@ -119,7 +119,7 @@ def test_an_old_client_holds_the_rules_back_until_it_is_upgraded_or_gone(cluster
     leader.upgrade.link_opened(CLIENT, PREVIOUS, "c1")
     leader.link_closed(CLIENT)  # It may only be reconnecting.
     keep_alive(cluster, 2 * upgrade.GATHER_MS)
-    assert submit(cluster).startswith(THIS + "the cluster has TaskSprint 0.7 on c: upgrade")
+    assert submit(cluster).startswith(THIS + "the cluster has TaskSprint 0.8 on c: upgrade")
     if is_upgraded:
         leader.upgrade.link_opened(CLIENT, RELEASE, "c1")
     cluster.later(300 if is_upgraded else 2_000)

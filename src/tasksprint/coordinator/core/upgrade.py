@@ -21,7 +21,7 @@ from tasksprint.view.operations import NewRules
 from tasksprint.view.rules import RULES
 from tasksprint.wire.messages import OpenCalls
 
-OLDEST_SERVED = 10  # The rules of the previous release.
+OLDEST_SERVED = 11  # The rules of the previous release.
 GATHER_MS = 5_000  # How long a new leader waits to hear from the daemons whose release it does not know.
 HOSTS_NAMED = 5
 
