@@ -73,7 +73,6 @@ TABLE = [
     ("worker.caller_code.spawn", "tasksprint.worker.caller_code.spawn", "SpawnedScript"),
     ("worker.outputs.plan", "tasksprint.legacy.worker.files_0_6.plan", "Plan=OutputsPlan WithOutputs"),
     ("worker.working_directory", "tasksprint.legacy.worker.files_0_6.working_directory", "enter_shared"),
-    # A script of release 0.7 that is still connected lacks these, and names the module in its error.
     ("needs_release_0_8", "tasksprint.pickling.stored_code", "loads with_constants"),
     ("pickling.translation", "tasksprint.pickling.translation", "UnusableCode"),
     ("worker.pickling.borrowed", "tasksprint.pickling.borrowed", "Descriptor lock"),

@@ -1,11 +1,10 @@
-"""The modules that only read what earlier releases have stored or sent. A reader of today's code can skip them.
+"""The modules that only read what earlier releases have stored. A reader of today's code can skip them.
 
 Each part belongs to another package, may import what that package may, and is imported only by it.
 
 - `view` replays the logs of earlier rules, and reads the logs and snapshots of release 0.1.
 - `worker` runs the stored calls of releases 0.2 and 0.3, and gives those of 0.6 and earlier their working directory.
   Its `mirror_0_6` belongs to `mirror`, and reads the script's state in the calls of releases 0.4 to 0.6.
-- `polls_0_7` belongs to `client`. With `worker`, it serves a script of release 0.7 whose cluster has been upgraded.
 - `archive_0_6` is the format of the outputs of release 0.6, and `outputs_0_6` reads it for `executor`.
 - `commands_0_6` belongs to `apps`, and runs or replays the stored tasks of `tasksprint map` of release 0.6.
 - `encodings_0_6` belongs to `data`, and gives stored jobs the encodings that their release detected.

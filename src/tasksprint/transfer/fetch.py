@@ -45,7 +45,7 @@ NOTHING = Piece(0, b"", True)
 
 _NO_WARRANTS: Mapping[str, bytes] = {}
 
-Request = wire.Fetch | wire.LogRequest
+Request = wire.Fetch | wire.GetLog
 
 
 class FetchRequest(Struct):

@@ -36,8 +36,8 @@ class JobInfo(Change, tag="job", frozen=True, gc=False):
     owner: str = ""
     actors: list[int] = []  # The numbers of the job's actors that the client hosts.
     belongs_to: str = ""  # The id of the job whose input files this job copies, or "".
-    # Whether the client may decline the job's tasks (see view/tasks/declines.py). Legacy: None under earlier rules.
-    may_wait: bool | None = None
+    # Whether the client may decline the job's tasks (see view/tasks/declines.py).
+    may_wait: bool = False
     supplied: str = ""  # See `operations.Supply`.
     homes: list[int] = []  # Legacy: this client's entry in `CallerRecord.homes`.
     is_guest: bool = False  # Whether its nodes get a guest's sandbox.

@@ -92,26 +92,6 @@ class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
     what: Text = ""
 
 
-class TakeOutput(WireMessage, tag="take_output", frozen=True, gc=False):
-    """Legacy: with this, a script of release 0.7 acknowledges a chunk of output, and requests the next."""
-
-    request: int
-    job_id: Text
-    received: Count  # The number of the latest chunk that the script has.
-
-
-class ExchangeLetters(WireMessage, tag="exchange_letters", frozen=True, gc=False):
-    """Legacy: a script of release 0.7 asks for letters with this. After an empty reply, it uses a task instead."""
-
-    request: int
-    job_id: Text
-    files: tuple[tuple[Text, bytes | None], ...]
-    collects: bool
-
-
-LogRequest = GetLog | TakeOutput | ExchangeLetters  # Each is answered like a `Fetch`.
-
-
 class Offer(WireMessage, tag="offer", frozen=True, gc=False):
     """Tells a client that the sender has data that the client is waiting for.
 

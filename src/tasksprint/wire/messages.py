@@ -23,13 +23,11 @@ from tasksprint.wire.channel import Marked, Pushed, Reported
 from tasksprint.wire.direct_calls import DirectCall as DirectCall
 from tasksprint.wire.direct_calls import DirectReply
 from tasksprint.wire.fetch_messages import Announcement as Announcement
-from tasksprint.wire.fetch_messages import ExchangeLetters as ExchangeLetters
 from tasksprint.wire.fetch_messages import Fetch as Fetch
 from tasksprint.wire.fetch_messages import Fetches as Fetches
 from tasksprint.wire.fetch_messages import GetLog as GetLog
 from tasksprint.wire.fetch_messages import Gone as Gone
 from tasksprint.wire.fetch_messages import LogKind as LogKind
-from tasksprint.wire.fetch_messages import LogRequest as LogRequest
 from tasksprint.wire.fetch_messages import Offer as Offer
 from tasksprint.wire.fetch_messages import PieceBatch as PieceBatch
 from tasksprint.wire.fetch_messages import PieceChunk as PieceChunk
@@ -38,7 +36,6 @@ from tasksprint.wire.fetch_messages import Ping as Ping
 from tasksprint.wire.fetch_messages import Pong as Pong
 from tasksprint.wire.fetch_messages import ShareFiles as ShareFiles
 from tasksprint.wire.fetch_messages import StopFetch as StopFetch
-from tasksprint.wire.fetch_messages import TakeOutput as TakeOutput
 from tasksprint.wire.fetch_messages import Warrant as Warrant
 from tasksprint.wire.letters import Posted
 from tasksprint.wire.letters import WriteMail as WriteMail
@@ -586,7 +583,7 @@ FromChannel = Pushed | Reported | Marked | Posted | DirectReply | Pong
 FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong | Announcement
 # The messages that a client which serves results may receive. They include replies, because after an Offer that client
 # fetches over the same connection.
-ToSupplier = Fetch | Fetches | StopFetch | ShareFiles | LogRequest | Ping | Offer | Warrant | FromSupplier | ToChannel
+ToSupplier = Fetch | Fetches | StopFetch | ShareFiles | GetLog | Ping | Offer | Warrant | FromSupplier | ToChannel
 ToCaller = Fetch | StopFetch | Ping
 
 encode = msgspec.msgpack.Encoder().encode

@@ -54,8 +54,7 @@ class Calls(Node):
                 return runner.in_task(request, inputs, partial(runner.run_alone, request))
             case requests.Lapsed():
                 saved = Path(work.restored).read_bytes() if isinstance(work.restored, File) else work.restored or b""
-                handed = saved if request.is_of_0_7 else (saved, work.tries)
-                return {"value": runner.piece(blobs.LAPSED, pickle.dumps(handed), [])}
+                return {"value": runner.piece(blobs.LAPSED, pickle.dumps((saved, work.tries)), [])}
             case requests.Data():
                 return {"value": runner.file(*blobs.unpacked(request.blob), [])}
             case requests.Probe():

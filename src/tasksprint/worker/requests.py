@@ -53,8 +53,6 @@ class Batch(NamedTuple):
 class Lapsed(NamedTuple):
     """The task is a range that gets no calls, and only hands over its checkpoint."""
 
-    is_of_0_7: bool  # Legacy: whether the script has release 0.7.
-
 
 class Data(NamedTuple):
     """Returns this blob."""
@@ -101,8 +99,8 @@ def decode(arguments: dict[str, Any]) -> AnyRequest:
     if "seeds" in arguments:
         get = arguments.get
         return Batch(_call_in(arguments), get("seeds", []), get("functions", []), get("each", []), get("answered", 0))
-    if "is_range" in arguments or "is_lease" in arguments:
-        return Lapsed("is_lease" in arguments)
+    if "is_range" in arguments or "is_lease" in arguments:  # Legacy: the second is in stored tasks of release 0.7.
+        return Lapsed()
     if "data" in arguments:
         return Data(arguments["data"])
     if "probes" in arguments:

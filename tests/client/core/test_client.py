@@ -499,8 +499,8 @@ def test_the_file_of_a_lost_result_does_not_condemn_its_new_copy() -> None:
 # --- Declined attempts ---
 
 
-@pytest.mark.parametrize(("may_wait", "kinds"), [(True, ["declined"]), (False, ["unfit"]), (None, [])])
-def test_an_attempt_is_declined_only_if_its_task_may_wait(may_wait: bool | None, kinds: list[str]) -> None:
+@pytest.mark.parametrize(("may_wait", "kinds"), [(True, ["declined"]), (False, ["unfit"])])
+def test_an_attempt_is_declined_only_if_its_task_may_wait(may_wait: bool, kinds: list[str]) -> None:
     harness = ClientHarness(slots=1)
     harness.join()
     info = replace(harness.client.jobs[JOB].info, called=True, may_wait=may_wait)
@@ -509,6 +509,3 @@ def test_an_attempt_is_declined_only_if_its_task_may_wait(may_wait: bool | None,
     harness.client.node_failed(first.node, (JOB, 1, 1), "declined", "not here", harness.now)
     assert [each.assign.task for each in harness.run()] == [2]
     assert [each.kind for each in harness.reported(Failed)] == kinds
-    if may_wait is None:  # The cluster still has the rules of release 0.7, under which the task would fail for good.
-        harness.view(replace(info, may_wait=True))
-        assert harness.reported(Returned) == [Returned(JOB, 1, 1)]

@@ -102,8 +102,8 @@ def test_requests_are_not_read_from_a_peer_that_does_not_read_responses(play: Pl
     play(scenario())
 
 
-@pytest.mark.parametrize("message", [wire.TakeOutput(1, "a" * 32, 0), wire.ExchangeLetters(1, "a" * 32, (), True)])
-def test_a_submitter_gets_neither_output_nor_letters_of_the_job_of_another_user(message):
+def test_a_submitter_does_not_get_the_output_of_the_job_of_another_user():
+    message = wire.GetLog(1, "a" * 32, 0)
     sent, vera = [], Credential("test", SUBMITTER, "vera", "t1", b"", 0)
     link = SimpleNamespace(bearer=vera, address="10.0.0.1:1", up=True, paused=False, send=sent.append)
     core = SimpleNamespace(numbers={}, kept=SimpleNamespace(owners={message.job_id: "otto"}))

@@ -1,9 +1,8 @@
-"""Today's workers run the ranges and the mail tasks of a script of release 0.7."""
+"""Today's workers run the ranges and the mail tasks that release 0.7 has stored."""
 
 import json
 import pickle
 import random
-from pathlib import Path
 
 import pytest
 
@@ -15,7 +14,6 @@ from tasksprint.executor.runtime import task_builder
 from tasksprint.pickling import blobs
 from tasksprint.view.operations import StartTask
 from tasksprint.worker.actors import steps
-from tasksprint.worker.letters.mailbox import PRESENCE
 
 
 @pytest.fixture(scope="module")
@@ -72,20 +70,11 @@ def test_a_range_stops_at_its_time_limit_and_after_a_checkpoint(ex):
     assert len(run_range(ex, work, [(1, 1), (1, "save"), (1, 1)])) == 2
 
 
-def mail_folder():
-    from tasksprint.worker.current_call import current
-    from tasksprint.worker.letters.mailbox import folder_of
+def test_a_stored_mail_task_ends_without_failing(ex):
+    job, arguments = ex._session.job, {"step": {"op": steps.MAIL, "files": plain({}).blob, "collects": True}}
 
-    return str(folder_of(current.task))
+    async def run():
+        start = StartTask(job.calls.next_task, "old", json.dumps(arguments).encode(), [], ["value"])
+        return await job.run_errand(start)
 
-
-def test_a_mail_task_writes_and_removes_files_and_collects_the_letters(ex):
-    folder = Path(ex.submit(mail_folder).result())
-
-    def serve(files, *, collects):
-        step = steps.Step(op=steps.MAIL, files=plain(files).blob, collects=collects)
-        return value_of_task(ex, lambda: ({"step": step}, []))
-
-    assert serve({"a.letter": b"1", "b.letter": b"2"}, collects=False) == {}
-    assert serve({"a.answer": b"3", "a.letter": None, "gone.letter": None}, collects=True) == {"b": b"2"}
-    assert sorted(path.name for path in folder.iterdir()) == ["a.answer", "b.letter", PRESENCE]
+    assert job.thread.in_loop(run()).state == "done"

@@ -86,8 +86,8 @@ def test_a_client_with_a_token_cannot_read_jobs_that_it_does_not_work_on(tmp_pat
                 refused = await mallory.request(address, "fetch", *warrant, fetch)
                 assert isinstance(refused, wire.Gone)
                 assert "no coordinator has permitted mallory" in refused.reason
-            for request in (wire.GetLog(1, job, 0), wire.TakeOutput(1, job, 0), wire.ExchangeLetters(1, job, (), True)):
-                assert isinstance(await mallory.request(address, "fetch", request), str), "the connection stays open"
+            answer = await mallory.request(address, "fetch", wire.GetLog(1, job, 0))
+            assert isinstance(answer, str), "the connection stays open"
             assert output_contents(await harness.end(job)) == expected
 
     uvloop.run(asyncio.wait_for(scenario(), 2 * TIMEOUT_S))

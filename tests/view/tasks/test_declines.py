@@ -105,7 +105,7 @@ def test_clients_learn_when_they_may_decline() -> None:
     stage = ViewHarness(rules=10)
     client = stage.join("a")
     Caller(stage, called=NAMED).say(task(1))
-    assert [each.may_wait for each in client.poll() if isinstance(each, JobInfo)] == [None]
+    assert [each.may_wait for each in client.poll() if isinstance(each, JobInfo)] == [False]
     stage.apply(NewRules(RULES.newest))
     assert [each.may_wait for each in client.poll() if isinstance(each, JobInfo)] == [True]
 

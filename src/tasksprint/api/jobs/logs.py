@@ -86,8 +86,8 @@ async def read_failures(connection: ClusterConnection, job: Row) -> list[Row]:
     """Return the failed calls that the script has reported for the job with this status. Raises ClusterError."""
     if not job.get("calls", {}).get("failures"):
         return []
-    failures = await connection.query(queries.ListFailedCalls(job["job"]))
-    return failures if isinstance(failures, list) else []  # Legacy: the archive of release 0.7 answers with a text.
+    failures: list[Row] = await connection.query(queries.ListFailedCalls(job["job"]))
+    return failures
 
 
 def departed_since(departed: list[Row], job_age_s: float) -> list[str]:

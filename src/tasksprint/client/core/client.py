@@ -344,9 +344,7 @@ class ClientCore:
         if (known := self.jobs.get(info.job)) is not None:
             if known.info.job_id == info.job_id:
                 self.slots.host_actors(info)
-                before, known.info = known.info, info
-                if before.may_wait != info.may_wait:
-                    self._return_withheld(known)
+                known.info = info
                 return
             self._job_ended(known)  # The coordinators were restored from a copy, and have used the number again.
         self.jobs[info.job] = JobRecord(info)
@@ -356,11 +354,6 @@ class ClientCore:
         self.input_tracker.begin_job(info.job, info.job_id)
         self.slots.begin_job(info)
         self._requests.begin_job(info.job_id, info.job)
-
-    def _return_withheld(self, job: JobRecord) -> None:
-        """Legacy: hand back the attempts that were declined under earlier rules, so that they run again."""
-        for attempt in [each for each in job.attempts.values() if each.is_withheld]:
-            self._return(attempt)
 
     def _job_ended(self, job: JobRecord) -> None:
         number, job_id = job.info.job, job.info.job_id
@@ -586,15 +579,13 @@ class ClientCore:
             return
         if kind == DECLINED and not self.may_decline(attempt_id):
             self.fail(attempt, "unfit", error)
-        elif kind == DECLINED and self.jobs[attempt.assign.job].info.may_wait is None:
-            attempt.is_withheld = True  # Legacy: under the rules of release 0.7, a report would fail the task for good.
         else:
             self.fail(attempt, kind, error)
 
     def may_decline(self, attempt_id: AttemptId) -> bool:
         """Return whether the attempt's task may wait for another machine, instead of failing if it finds none."""
         job = self.jobs.get(attempt_id[0])
-        return job is not None and job.info.called and job.info.may_wait is not False
+        return job is not None and job.info.called and job.info.may_wait
 
     def node_failed(self, number: int, attempt_id: AttemptId, kind: str, error: str, now_ms: int) -> None:
         """Handle a task that failed without crashing its node: free the node, and report the failure."""

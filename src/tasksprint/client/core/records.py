@@ -60,7 +60,6 @@ class AttemptRecord(Struct, eq=False):
     took_us: int = 0  # See `wire.ranges.TOOK`.
     has_opened: bool = False  # Whether it is a range that has taken calls, or is taking them.
     is_cached: bool = False  # Whether this client keeps the result beyond its job.
-    is_withheld: bool = False  # Legacy: whether it was declined before the cluster's rules allowed that.
 
 
 class NodeRecord(Struct, eq=False):

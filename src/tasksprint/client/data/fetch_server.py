@@ -9,7 +9,6 @@ from tasksprint.basics.codec import digest
 from tasksprint.basics.names import is_id
 from tasksprint.client.core import effects
 from tasksprint.client.core.records import AttemptRecord
-from tasksprint.client.data import letter_server
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.channels import Channels
 from tasksprint.client.data.direct_calls import ActorCall
@@ -22,7 +21,6 @@ from tasksprint.client.data.warrants import PresentedWarrants
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.nodes.table import NodeTable
 from tasksprint.client.runtime import Runtime
-from tasksprint.legacy import polls_0_7
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Link
 from tasksprint.wire import messages as wire
@@ -31,7 +29,7 @@ from tasksprint.wire.results import Piece, Result, piece_digest
 
 TIMES = ("recent", "times")  # The values of `wire.GetLog.what` that request only task timings.
 CALLS = (wire.RangeCalls, wire.EndRange, wire.DirectCall)
-OF_SUBMITTERS = (wire.LogRequest, wire.Offer, wire.Follow, wire.WriteMail, *CALLS)
+OF_SUBMITTERS = (wire.GetLog, wire.Offer, wire.Follow, wire.WriteMail, *CALLS)
 
 
 class FetchServer:
@@ -111,10 +109,6 @@ class FetchServer:
                     self._outgoing[link.data].shares_files = message.wanted and link.near
                 case wire.Ping():
                     link.send(wire.encode(wire.Pong()))
-                case wire.TakeOutput() if is_id(message.job_id):
-                    self._send_output(link, message)
-                case wire.ExchangeLetters() | wire.TakeOutput():
-                    self._send_log(link.data, message.request, b"")
                 case wire.GetLog():
                     self._log(link, message)
                 case wire.Offer():
@@ -164,7 +158,7 @@ class FetchServer:
             return not self._refusal(link, message.job_id)  # The script treats it as a lost request.
         elif isinstance(message, wire.GetLog) and message.what == "recent":
             return True  # Any submitter may ask this, because the response hides the task names of other users' jobs.
-        elif isinstance(message, wire.Fetch | wire.LogRequest) and (refusal := self._refusal(link, message.job_id)):
+        elif isinstance(message, wire.Fetch | wire.GetLog) and (refusal := self._refusal(link, message.job_id)):
             self._outgoing[link.data].gone(message.request, *refusal)
         else:
             return True
@@ -275,16 +269,8 @@ class FetchServer:
                 if not (is_restricted and self._refusal(link, job_id))
             }
             data = recent_activity.encode(answer)
-        elif message.what == "reports":
-            data = polls_0_7.reports(logs, self._runtime.core.numbers.get(message.job_id, 0), message.offset)
         elif is_id(message.job_id):
             data = logs.read(message.job_id, message.what, message.offset)
-        self._send_log(link.data, message.request, data)
-
-    def _send_output(self, link: Link, message: wire.TakeOutput) -> None:
-        job = self._runtime.core.numbers.get(message.job_id, 0)
-        has_letters = letter_server.has_letters(self._runtime.job_folder(message.job_id))
-        data = polls_0_7.output(self._stores.logs, job, message.received, has_letters=has_letters)
         self._send_log(link.data, message.request, data)
 
     def _send_log(self, link: int, request: int, data: bytes) -> None:

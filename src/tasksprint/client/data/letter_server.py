@@ -85,12 +85,6 @@ class LetterServer:
             os.rename(draft, part.name, src_dir_fd=folder, dst_dir_fd=folder)
 
 
-def has_letters(job_folder: Path) -> bool:
-    with contextlib.suppress(OSError), _opened(job_folder) as folder:
-        return any(each.endswith(LETTER) for each in os.listdir(folder))
-    return False
-
-
 @contextlib.contextmanager
 def _opened(job_folder: Path) -> Iterator[int]:
     with contextlib.ExitStack() as stack:

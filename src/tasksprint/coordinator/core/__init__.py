@@ -11,7 +11,6 @@ after each reply. Followers apply entries slightly late and in batches, and an i
 Every process names its release in the handshake. The leader logs the new rules once every coordinator and every live
 client has the new release, and earlier daemons are refused from then on (`upgrade`). A job of the new release is
 refused until then. A script therefore never meets a worker older than itself, and needs no fallback for one. A new
-leader refuses the previous release's Executors, which cannot load every result, unless they only reconnect. A worker
-runs the stored calls of all releases, and the ranges and mail tasks of a connected script of 0.7 (`legacy.worker`),
-whose polls the client still answers (`legacy.polls_0_7`).
+leader refuses the previous release's Executors, which may not load every result, unless they only reconnect. A worker
+runs the stored calls of all releases, and the calls of a connected script of the previous one.
 """

@@ -1,7 +1,6 @@
-"""Runs a range of release 0.7 or earlier, for a replay or for a script that stays connected during an upgrade.
+"""Runs a stored range of release 0.7 or earlier, as `tasksprint replay` does with the task logs of those releases.
 
-Its items are all in its arguments, and its result is the list of their outcomes. It may stop after any item. It gets no
-journal here, so after a crash its script sends each item in a task of its own.
+Its items are all in its arguments, and its result is the list of their outcomes. It may stop after any item.
 """
 
 import pickle

@@ -58,9 +58,9 @@ def assign(state: ClusterState, job: JobState, task: Task, attempt: int) -> Assi
     )  # fmt: skip
 
 
-def may_wait(state: ClusterState, job: JobState) -> bool | None:
-    """Return whether clients may decline the job's tasks. Legacy: return None under rules that know no declines."""
-    return job.spec.caller == "detached" if state.rules.keeps_declined_tasks else None
+def may_wait(state: ClusterState, job: JobState) -> bool:
+    """Return whether clients may decline the job's tasks."""
+    return job.spec.caller == "detached" and state.rules.keeps_declined_tasks
 
 
 def job_info(state: ClusterState, job: JobState, client: Client) -> JobInfo:

@@ -124,14 +124,8 @@ class ActorNode:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
         if step.get("direct"):
             return self._run_direct(step)
-        if op == steps.MAIL and "files" not in step:
-            return {}
         if op == steps.MAIL:
-            from tasksprint.legacy.worker import mail_0_7
-
-            files = self._node.worker.load(step["files"])
-            letters = mail_0_7.serve(self._node.work, files, collects=step.get("collects", False))
-            return {"value": self._node.piece(blobs.VALUE, letters, [], "value")}
+            return {"value": ""}  # Legacy: a stored task of release 0.7 asks for this piece.
         if "setups" in step and self._code not in (None, step.get("code", 0)):
             self._node.worker.start_over()
         if self._overlapping is not None and op == steps.CHANGE:

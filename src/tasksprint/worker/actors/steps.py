@@ -56,8 +56,6 @@ class Step(TypedDict, total=False):
     direct: bool  # Whether this is no task, but a call that the script has sent straight to the node.
     if_small: bool  # For SAVE, whether to give up unless the state fits into the log,
     if_cheap: bool  # or else is within `cheap_bytes`. See `ActorNode._limit_bytes`.
-    files: Blob  # Legacy: for MAIL, the pickled files to write,
-    collects: bool  # and whether to wait for letters.
     token: str  # For RESTORE, the token of the state. For a direct call, that which the object must have.
     state: str  # For RESTORE, the pickled object.
     position: int  # For TAKE, the number of items that the caller has received.
