@@ -14,6 +14,7 @@ from tests.modes import modes, umask
 from tests.trees.two_sides import Worker, in_child, listing, write
 
 from tasksprint.trees import delivery
+from tasksprint.trees.comparison import REWRITTEN
 from tasksprint.trees.conflicts import Conflict
 from tasksprint.trees.delivery import Refused
 from tasksprint.trees.entries import FILE, LINK, Change, Edit, Entry
@@ -253,3 +254,63 @@ def test_a_program_appends_to_a_new_file_also_after_touching_it(new_script):
     for each in at_once(script := new_script(), add, add, add):
         script.apply(each)
     assert len(Path("log").read_text()) == 6
+
+
+def in_vain(create):
+    def call():
+        with pytest.raises(FileExistsError):
+            create()
+
+    return call
+
+
+LEAVE_THE_FILE = {
+    "a new link": lambda: os.symlink("words", "new"),
+    "a link that is renamed": lambda: (os.symlink("words", "draft"), os.rename("draft", "new")),
+    "a link that is replaced": lambda: subprocess.run(["ln", "-sfn", "./words", "old"], check=True),
+    "a link that is removed": lambda: os.remove("old"),
+    "a link in place of a file": lambda: (append("new", "a"), os.remove("new"), os.symlink("words", "new")),
+    "a link that exists": in_vain(lambda: os.symlink("other", "old")),
+    "a file that exists": in_vain(lambda: open("words", "x")),
+    "a directory that cannot be made": in_vain(lambda: os.mkdir("words")),
+}
+
+
+@pytest.mark.parametrize("appended", ["", "+"])
+@pytest.mark.parametrize("way", LEAVE_THE_FILE)
+@in_child
+def test_a_link_or_a_failed_creation_is_no_change_of_a_file(new_script, way, appended):
+    write(".", {"words": "old"})
+    os.symlink("words", "old")
+    [change] = at_once(script := new_script(), lambda: (LEAVE_THE_FILE[way](), appended and append("words", appended)))
+    write(".", {"words": "newer"})
+    script.apply(change)
+    assert Path("words").read_text() == f"newer{appended}"
+
+
+@in_child
+def test_an_append_through_a_link_counts_for_the_file_to_which_it_led_then(new_script):
+    def call():
+        for name in "ab":
+            os.symlink(name, "current")
+            append("current", "call")
+            os.remove("current")
+
+    [change] = at_once(script := new_script(), call)
+    write(".", dict.fromkeys("ab", "script "))
+    script.apply(change)
+    assert [Path(name).read_text() for name in "ab"] == ["script call"] * 2
+
+
+@in_child
+def test_a_stored_change_that_lists_the_target_of_its_link_leaves_that_alone(new_script):
+    """Release 0.8 has noted the target as rewritten."""
+    write(".", {"words": "old"})
+    worker = Worker(script := new_script())
+    _, change = worker.run(
+        lambda: (os.symlink("words", "new"), worker.copy.sentry.note(f"{os.getcwd()}/words", REWRITTEN))
+    )
+    assert {each.path for each in Pack(change).changes[0].edits} == {b"new", b"words"}
+    write(script.here, {"words": "newer"})
+    script.apply(change)
+    assert (script.here / "new").read_text() == "newer"

@@ -7,17 +7,19 @@ from typing import NamedTuple
 from tasksprint.observer.bypass import unseen
 
 # The uses of a path, which can be combined. UPDATED is an opening for writing that keeps the contents, and need not be
-# followed by a write. REPLACED stands for truncating or creating, and MOVED for the target of a rename.
-# ALTERED stands for setting the mode or the times, and GLANCED for a test that follows no link, as in `realpath`.
+# followed by a write. REPLACED stands for truncating or creating, CREATED for creating what must not exist yet, and
+# MOVED for the target of a rename. ALTERED stands for setting the mode, the owner or the times, and GLANCED for a test
+# that follows no link, as in `realpath`.
 TESTED, READ, LISTED, STARTED, APPENDED, UPDATED, REPLACED, MOVED, REMOVED = (1 << bit for bit in range(9))
-ALTERED, GLANCED = 1 << 9, 1 << 10
+ALTERED, GLANCED, CREATED = 1 << 9, 1 << 10, 1 << 11
 LOOKING = TESTED | GLANCED
-WRITING = APPENDED | UPDATED | REPLACED | MOVED | REMOVED | ALTERED
+WRITING = APPENDED | UPDATED | REPLACED | CREATED | MOVED | REMOVED | ALTERED
+OF_NAME = GLANCED | CREATED | MOVED | REMOVED  # These concern a link itself, and not its target.
 # Further events. PACKAGE has the name of an installed top-level module that a program has opened, and HINDERED the path
 # of a program that cannot work while it is observed. BLIND says why uses may have been missed. SEARCHED has a
 # path in a system's directory of programs that a program has tested, as a shell does before it starts one.
 # LENT has what `Places.before_using` has returned for the process, in place of a path.
-PACKAGE, HINDERED, BLIND, SEARCHED, LENT = (1 << bit for bit in range(11, 16))
+PACKAGE, HINDERED, BLIND, SEARCHED, LENT = (1 << bit for bit in range(12, 17))
 # Libraries start these programs only to look around.
 PROBES = frozenset([b"fc-list", b"file", b"ifconfig", b"ip", b"ldconfig", b"lscpu", b"uname"])
 

@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from tasksprint.observer.events import Event
+
 COUNTED, LEFT_OUT, OF_PACKAGES = range(3)
 _OF_SOFTWARE = ("bin", "etc", "lib", "lib32", "lib64", "libexec", "libx32", "sbin", "include", "share")
 SYSTEM = (
@@ -43,7 +45,7 @@ class Places:
         self._innermost = re.compile(b"(?:%b)(?=/|$)" % b"|".join(map(re.escape, sorted(kinds, key=len, reverse=True))))
         # The observer calls these with its own copy of this object, as it was when the observer started.
         self.is_protected: Callable[[bytes], bool] = lambda _: False  # Whether a change of the path is to fail.
-        self.before_writing: Callable[[bytes, int], None] = lambda path, use: None
+        self.before_writing: Callable[[Event], None] = lambda _: None
         self.before_renaming: Callable[[bytes], None] = lambda _: None
         self.before_using: BeforeUsing | None = None
 

@@ -26,7 +26,7 @@ class Tracer:
     def __init__(self, process: int, machine: Machine, places: Places, channel: Channel) -> None:
         self._process, self._machine, self._places, self._channel = process, machine, places, channel
         self._reader, self._calls = kernel.Reader(machine), system_calls.by_number(machine)
-        self._round, self._reported = 0, set[tuple[int, bytes, bool]]()
+        self._round, self._reported = 0, dict[bytes, set[tuple[int, bool]]]()
         self._packages: set[bytes] = set()
         self._own: set[int] = set()  # The threads of the observed process.
         self._ignored: set[int] = set()
@@ -136,7 +136,9 @@ class Tracer:
         if flags & (os.O_PATH | os.O_DIRECTORY):
             return TESTED
         access = flags & os.O_ACCMODE
-        if flags & (os.O_TRUNC | os.O_EXCL):
+        if flags & os.O_CREAT and flags & os.O_EXCL:
+            return events.CREATED
+        if flags & os.O_TRUNC:
             return REPLACED
         writing = APPENDED if flags & os.O_APPEND else UPDATED if access or flags & os.O_CREAT else 0
         return writing if access == os.O_WRONLY else writing | READ
@@ -148,17 +150,20 @@ class Tracer:
 
     def _report(self, use: int, path: bytes, thread: int, *, is_relative: bool = False) -> None:
         if self._round != (latest := self._channel.words[ROUND]):
-            self._round, self._reported = latest, set()
-        if (key := (use, path, thread not in self._own)) in self._reported:
+            self._round, self._reported = latest, {}
+        is_of_program, reported = thread not in self._own, self._reported.setdefault(path, set())
+        if (use, is_of_program) in reported:
             return
-        self._reported.add(key)
-        if use & events.WRITING:
-            self._places.before_writing(path, use)
+        reported.add((use, is_of_program))
         stamp, names = None if use == BLIND else events.stamp_of(path), None
+        if use & (events.REMOVED | events.MOVED) and stamp is not None and stamp.link:
+            reported.clear()  # From now on, the path may lead to another file.
+        if use & events.WRITING:
+            self._places.before_writing(events.Event(use, path, stamp))
         if use == LISTED:
             with suppress(OSError):
                 names = os.listdir(path)
-        self._channel.put((use, path, stamp and tuple(stamp), key[2], names, is_relative))
+        self._channel.put((use, path, stamp and tuple(stamp), is_of_program, names, is_relative))
 
 
 def _needs_privilege(program: bytes) -> bool:

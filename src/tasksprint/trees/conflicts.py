@@ -4,7 +4,7 @@ import os
 from collections.abc import Container, Iterable, Sequence
 
 from tasksprint.trees.applying import Due, Step
-from tasksprint.trees.entries import APPEND, DIRECTORY, FILE, LINK, METADATA, WRITE, Entry, starts_with
+from tasksprint.trees.entries import APPEND, DIRECTORY, FILE, LINK, METADATA, WRITE, Entry, contents_of, starts_with
 from tasksprint.trees.open_files import OpenFiles
 from tasksprint.trees.private_copy import kind_of, lstat
 from tasksprint.trees.scope import BYTECODE, child_of, parent_of
@@ -33,6 +33,11 @@ class Conflicts:
         """Return the steps that have anything to do. Raises Conflict."""
         gone = {each.destination for each in steps if each.edit.left is None}
         found = [(each, None if each.is_fresh else lstat(each.destination)) for each in steps]
+        if targets := _targets_with_old_contents(steps):
+            found = [
+                (it, now) for it, now in found
+                if it.destination not in targets or matches(it.destination, now, it.edit.seen, files)
+            ]  # fmt: skip
         return [(step, now) for step, now in found if self._is_due(step, now, call, gone, files)]
 
     def record(self, due: Iterable[Due], call: str) -> None:
@@ -69,6 +74,17 @@ class Conflicts:
         """Return a name that would be left in a directory."""
         paths = (child_of(folder, each) for each in os.listdir(folder) if each != BYTECODE)
         return os.path.basename(next((it for it in paths if it not in gone and it not in self._temporaries), ""))
+
+
+def _targets_with_old_contents(steps: Sequence[Step]) -> set[str]:
+    """Legacy: a stored change of 0.8 rewrites the file to which its new link leads, although the call has not.
+
+    If the script has changed that file since, it keeps its version, as if the call had finished first.
+    """
+    links = [(it.destination, left.target) for it in steps if (left := it.edit.left) and left.kind == LINK]
+    targets = {os.path.realpath(os.path.join(parent_of(at), os.fsdecode(target))) for at, target in links}
+    written = (it for it in steps if it.destination in targets and it.kind == FILE and it.edit.how == WRITE)
+    return {it.destination for it in written if contents_of(it.edit.left) == contents_of(it.edit.seen)}
 
 
 def _conflict(call: str, problem: str, advice: str = "") -> Conflict:

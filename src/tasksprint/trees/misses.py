@@ -23,7 +23,7 @@ NAMES_MAX = 200  # Of a longer listing, only the number of names is reported.
 LEFT_MAX = 20
 OBJECTS_MAX = 100_000  # So many objects of a call's arguments, globals and result are searched for a path.
 CHECKSUM_BYTES = 4
-_CREATING = events.APPENDED | events.REPLACED | events.MOVED
+_CREATING = events.APPENDED | events.REPLACED | events.CREATED | events.MOVED
 # Outside the script's directory, these are the caches of libraries, and the shared libraries that a loader seeks.
 _UNWANTED = re.compile(r"cache|/torchinductor_|\.so(?:\.[\d.]+)?$", re.IGNORECASE).search
 

@@ -31,7 +31,7 @@ NOTES_MAX = 100_000  # Beyond this, a call's reads are not noted.
 _NOTES = {
     events.READ: READ, events.STARTED: READ, events.APPENDED: APPENDED, events.APPENDED | events.READ: APPENDED,
     events.UPDATED: UPDATED, events.UPDATED | events.READ: UPDATED | READ,
-    **dict.fromkeys((events.REPLACED, events.MOVED, events.REMOVED), REWRITTEN),
+    **dict.fromkeys((events.REPLACED, events.CREATED, events.MOVED, events.REMOVED), REWRITTEN),
 }  # fmt: skip
 
 
@@ -76,7 +76,7 @@ class Sentry:
         if self._is_overlay:
             places.before_renaming = lambda path: self._before_renaming(os.fsdecode(path))
         if self.on_written is not None and not is_view:
-            places.before_writing = lambda path, use: self._before_writing(os.fsdecode(path), use)
+            places.before_writing = self._before_writing
         attach(places)
         machinery.mute()
         self._feed, self._is_view = Feed(), is_view
@@ -95,10 +95,10 @@ class Sentry:
         if not self._is_view:
             muting.pause(self)
 
-    def _before_writing(self, path: str, use: int) -> None:
+    def _before_writing(self, event: Event) -> None:
         """This runs in the observer."""
-        if self.on_written and self._inside(path) and (inside := self._inside(os.path.realpath(path))):
-            self.on_written(inside, _NOTES.get(use, 0))
+        if self.on_written and self._inside(os.fsdecode(event.path)) and (inside := self._named(_used_by(event))):
+            self.on_written(inside, _note_for(event))
 
     def _before_renaming(self, path: str) -> None:
         """This runs in the observer."""
@@ -133,11 +133,12 @@ class Sentry:
         self.follow()
         found: dict[str, int] = {}
         for path, use in self._uses.copy().items():
-            if use & WRITTEN and (inside := self._inside(os.path.realpath(path))):
+            if use & WRITTEN and (inside := self._named(path)):
                 found[inside] = found.get(inside, 0) | use
         return found
 
     def note(self, path: str, use: int) -> None:
+        """If the path is a link, the note is about the link itself."""
         if (before := self._uses.get(path, 0)) & WRITTEN:
             use &= WRITTEN
         self._has_written |= bool(use & WRITTEN)
@@ -148,12 +149,12 @@ class Sentry:
         """Return those of the unsent paths that were read by the call, and not by Python for a traceback."""
         if self._feed is None or not paths:
             return paths
-        used = {self._inside(os.path.realpath(each)) for each in self._uses}
+        used = set(map(self._named, self._uses))
         return [each for each in paths if each in used]
 
     def forget(self, paths: Container[str]) -> None:
         """Drop the notes about some paths of the tree."""
-        self._uses = {it: use for it, use in self._uses.items() if self._inside(os.path.realpath(it)) not in paths}
+        self._uses = {it: use for it, use in self._uses.items() if self._named(it) not in paths}
 
     @contextmanager
     def setting_up(self) -> Iterator[None]:
@@ -281,6 +282,11 @@ class Sentry:
         is_mounted = is_below_any(path, self._mounted) and not is_below_any(path, self.exempt)
         return path if is_mounted or is_in(path, self._copy.shown) else ""
 
+    def _named(self, path: str) -> str:
+        """Like `_inside`, but follow the links among the directories."""
+        folder, name = os.path.split(path)
+        return self._inside(os.path.join(os.path.realpath(folder), name))
+
     def _reason_above(self, path: str) -> int:
         loans = self.loans
         if loans is not None and not loans.may_mount and is_in(path, loans.offered - loans.roots):
@@ -306,8 +312,8 @@ class Sentry:
                 self.refuse_later(self.why_unsent(inside))
             if not (inside and self._is_borrowed(inside)) or use == events.STARTED:
                 self.misses.add(inside or path, event, is_in_copy=bool(inside))
-        if inside and (note := _NOTES.get(use)):
-            self.note(path, note)
+        if inside and (note := _note_for(event)):
+            self.note(_used_by(event), note)
 
     def _is_borrowed(self, path: str) -> bool:
         """Return whether the call finds at a path what the script has there."""
@@ -337,6 +343,18 @@ class Sentry:
         is_untouched = entry.kind == FILE and (stamp.size, stamp.modified_ns) == (entry.size, entry.time_ns)
         is_untouched |= self.loans is not None and path in self.loans.kept
         return is_untouched and bool(_NOTES.get(event.use, 0) & READ)
+
+
+def _note_for(event: Event) -> int:
+    has_failed = event.use == events.CREATED and event.stamp is not None
+    return 0 if has_failed else _NOTES.get(event.use, 0)
+
+
+def _used_by(event: Event) -> str:
+    """Return the path that a use has affected. A link counts as it was then, since the call may change it later."""
+    if event.stamp is None or not event.stamp.link or event.use & events.OF_NAME:
+        return os.fsdecode(event.path)
+    return os.fsdecode(os.path.realpath(os.path.join(os.path.dirname(event.path), event.stamp.link)))
 
 
 def _absolute(name: Any) -> str:

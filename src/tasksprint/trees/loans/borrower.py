@@ -19,7 +19,6 @@ from tasksprint.trees.scope import LINKS_MAX, Scope, is_below, is_below_any, par
 
 FAILED = "{!r} is among the call's arguments, but cannot be sent to {}: {}"
 NO_PLACE = "that machine has its own {!r}, so use a relative path, or move the file into a directory"
-_NOT_FOLLOWED = events.GLANCED | events.REMOVED | events.MOVED
 _NOTHING = Loan()
 
 
@@ -164,4 +163,4 @@ class Borrower:
 
 def _resolved(path: str, use: int) -> str:
     folder, name = os.path.split(path)
-    return os.path.join(os.path.realpath(folder), name) if use & _NOT_FOLLOWED else os.path.realpath(path)
+    return os.path.join(os.path.realpath(folder), name) if use & events.OF_NAME else os.path.realpath(path)

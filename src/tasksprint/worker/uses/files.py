@@ -22,7 +22,7 @@ from tasksprint.worker.uses.facts import TICK_NS, Fact
 # tested, or that every call may update, gets one up to the other two sizes.
 DIGESTED_BYTES, DIGESTED_BYTES_PER_S, TESTED_BYTES, UPDATED_BYTES = 16 * MIB, 50 * MIB, 64 * KIB, MIB
 DIGESTS_KEPT = 1_000
-_CREATING = events.REPLACED | events.MOVED
+_CREATING = events.REPLACED | events.CREATED | events.MOVED
 
 
 class Use:
