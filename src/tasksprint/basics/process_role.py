@@ -1,3 +1,4 @@
-"""Says whether this process runs the calls of an Executor, for the code that the script shares with its workers."""
+"""Says what this process runs, for the code that several kinds of processes share."""
 
-is_worker = False
+is_worker = False  # Whether it runs the calls of an Executor.
+is_exec = False  # Whether it runs the program of `tasksprint exec`, whose user has options instead of arguments.

@@ -365,7 +365,8 @@ class Executor(ProcessPoolExecutor):
             return ("" if is_local else preparation.job_source()) + source, pickled
 
         job = MapReduceJob([os.fspath(name) for name in names], functions, target, for_job, **options)
-        job.environment = {} if is_local else preparation.environment  # A local cluster was started with them.
+        # A local cluster was started with the variables.
+        job.environment = {} if is_local else preparation.job_environment(session.data)
         found: list[Any] = session.run(job.run)
         return found
 

@@ -17,7 +17,6 @@ from msgspec import Struct, field
 from tasksprint.basics import exit_codes
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, exit_reason
-from tasksprint.programs import slurm_allocation
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.programs.processes import Child, SystemProcesses
@@ -150,7 +149,7 @@ class DaemonSupervisor:
         daemon.child = self._processes.start(
             [*self.program, *daemon.words, "--owned"],
             folder=self.folder,
-            environment={**slurm_allocation.variables(), **(daemon.environment or {})},
+            environment=daemon.environment,
             early_daemons=daemon.early_daemons,
             on_output=lambda data: self._on_output(daemon, data),
             on_stderr=lambda data: self._log.add(daemon.name, data),

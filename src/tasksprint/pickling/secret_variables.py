@@ -14,6 +14,7 @@ from typing import Any
 from tasksprint.pickling import blobs, call_inputs
 
 SALT_BYTES = 32
+NAMES_SHOWN = 5
 
 
 def salted(value: Any) -> tuple[Any, bytes]:
@@ -39,4 +40,5 @@ def load(number: int, names: list[str]) -> dict[str, str | None]:
 def replay_notice(names: list[str], environment: Mapping[str, str]) -> str:
     unset = [name for name in names if name not in environment]
     rest = f", and you have not set {', '.join(unset)}" if unset else ""
-    return f"the job's values of {', '.join(names)} are not kept, so yours are used{rest}"
+    which = ", ".join(names) if len(names) <= NAMES_SHOWN else f"{len(names)} variables"
+    return f"the job's values of {which} are not kept, so yours are used{rest}"

@@ -29,8 +29,8 @@ every client gets that list (`view.jobs.removals`). A client deletes what jobs s
 
 A job stores its variables as `env NAME=VALUE` before its command, and `command_variables` moves them into the
 environment when a process starts. `tests/test_shell_code.py` runs ShellCheck on all shell code that TaskSprint
-generates, and fails if it finds any that it does not cover. Of an Executor's variables, only those that the script has
-set are sent (`executor.caller_code.variables`).
+generates, and fails if it finds any that it does not cover. An Executor's variables travel with its calls
+(`executor.caller_code.variables`).
 
 A script's fork waits while one of our threads starts a process, because it would inherit that process's pipes
 (`forks`).

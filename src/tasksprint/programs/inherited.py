@@ -37,6 +37,7 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     names = os.environ if inherits else (*MACHINE_VARIABLES, *LOGIN_VARIABLES)
     environment = {} if inherits else dict(_of_account(os.geteuid()))
     environment.update((name, os.environ[name]) for name in names if name in os.environ)
+    environment |= slurm_allocation.of_job()
     environment.setdefault("PATH", "/usr/local/bin:/usr/bin:/bin")
     environment["LANG"] = os.environ.get("LANG", "C.UTF-8")
     environment.setdefault("PYTHONHASHSEED", "0")

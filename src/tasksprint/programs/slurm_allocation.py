@@ -13,6 +13,7 @@ VARIABLES = (  # All variables that this module reads.
     "SLURM_CPUS_ON_NODE", "SLURM_GPUS_ON_NODE", "SLURM_GTIDS", "SLURM_JOB_GPUS", "SLURM_MEM_PER_CPU",
     "SLURM_MEM_PER_GPU", "SLURM_MEM_PER_NODE", "SLURM_STEP_GPUS",
 )  # fmt: skip
+PRIVATE = ("SLURM_JWT", "SLURM_EXPORT_ENV")  # A credential, and the values that were given to `sbatch --export`.
 
 
 class Allocation(NamedTuple):
@@ -41,9 +42,10 @@ def allocation() -> Allocation | None:
     return Allocation(max(cpus // tasks, 1), memory_mib * MIB // tasks, gpus)
 
 
-def variables() -> dict[str, str]:
-    """Return the variables that describe the allocation, for a daemon that this process starts."""
-    return {name: os.environ[name] for name in VARIABLES if name in os.environ}
+def of_job() -> dict[str, str]:
+    """Return the variables that describe the Slurm job in which this process runs, for the programs that it starts."""
+    names = [name for name in os.environ if name.startswith(("SLURM_", "SLURMD_")) and name not in PRIVATE]
+    return {name: os.environ[name] for name in names}
 
 
 def _number(name: str) -> int:

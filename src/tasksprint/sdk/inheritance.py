@@ -1,13 +1,13 @@
 """Names of the environment variables through which TaskSprint's processes pass settings to their children.
 
-On a cluster that a script has started, the coordinators' log stores no value of the script's variables. A machine keeps
-its own values. What the script changes between starting the cluster and its first call is uploaded like a large
-argument, so the clients store it with the job. `Cluster.ssh` and `Cluster.dask` send no variables.
+The workers of a `Cluster.local` or `Cluster.slurm` inherit the script's variables through PASSED, which includes those
+that an Executor would withhold. `executor.caller_code.variables` has the rules for any other cluster.
 """
 
 import os
 import sys
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 
 # ENVIRONMENT and DESCRIPTORS are set for an Executor's local cluster. They let its nodes inherit the script's
 # environment and open files, as the workers of a `ProcessPoolExecutor` would.
@@ -50,6 +50,11 @@ THREADS = (  # The environment variables that stop numerical libraries from star
 def of_user(owner: str, *, is_guest: bool) -> dict[str, str]:
     """Return the variables by which a sandbox knows whose program it runs."""
     return {OWNER: owner, GUEST: "1"} if is_guest else {OWNER: owner}
+
+
+def is_passed(name: str, environment: Mapping[str, str]) -> bool:
+    """Return whether the variable PASSED of an environment names one of its variables."""
+    return name in environment and any(fnmatchcase(name, it.strip()) for it in environment.get(PASSED, "").split(","))
 
 
 def descriptors(environment: Mapping[str, str]) -> list[int]:

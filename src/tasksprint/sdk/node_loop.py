@@ -9,6 +9,7 @@ import gc
 import io
 import json
 import sys
+from binascii import b2a_base64
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import LINE_BYTES, MIB, NODE_PROTOCOL_VERSION
@@ -149,6 +150,8 @@ def run_task(tasks: dict[str, Any], run: dict[str, Any], context: TaskContext) -
             more += f',"calls":{context.calls},"raised_calls":{context.raised_calls}'
         if context.took_us:
             more += f',"took_us":{context.took_us}'
+        if context.variables:
+            more += f',"variables":"{b2a_base64(context.variables, newline=False).decode()}"'
         line = f'{{"type":"done","task":{number},"result":{pieces}{more}}}\n'
         if len(line) * 4 > LINE_BYTES and len(line.encode()) > LINE_BYTES:
             return _failed_line(

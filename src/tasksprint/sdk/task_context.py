@@ -48,6 +48,7 @@ class TaskContext:
         self.took_us = 0  # See `node_protocol.Done`.
         self.open_range: object = None  # The latest task and attempt that is a range, whose calls have their own seeds.
         self.cacheable = True
+        self.variables = b""  # See `node_protocol.Done`.
         self.restored: Any = None
         self.number = 0  # This node's index among the nodes of its client.
         # The time in milliseconds that the client should allow for `at_exit` to run when the node exits.
@@ -63,7 +64,7 @@ class TaskContext:
     def begin(self, run: dict[str, Any]) -> None:
         """Reset the state and seed the random generators for the task in a `run` message."""
         self.unfit, self.disk_fault, self.raised, self.cacheable = "", "", "", True
-        self.calls, self.raised_calls, self.took_us, self.declined = 1, 0, 0, ""
+        self.calls, self.raised_calls, self.took_us, self.declined, self.variables = 1, 0, 0, "", b""
         if "seed" not in run or "folder" not in run:
             raise ValueError(f"the `run` message has no {'folder' if 'seed' in run else 'seed'}")
         self._run, self._path = run, run["folder"]

@@ -75,6 +75,7 @@ class CallerJob:
         self.running: list[int] = []
         self.names: list[str] = []  # The function names of the first few calls in `running`.
         self.has_former_entries = False  # See `CallsOpened`.
+        self._variables: dict[bytes, bytes] = {}
         self._loop = asyncio.get_running_loop()
         self._connection, self._spec, self._is_grace_chosen = connection, spec, outlasts_close
         self._session = secrets.randbits(52)
@@ -185,6 +186,9 @@ class CallerJob:
         """Start a call, whose `task` must equal `next_task`. Calls made in one event loop iteration share a batch."""
         assert call.task == self.next_task, f"the next call is {self.next_task}, not {call.task}"
         self.next_task += 1
+        if call.variables:  # The cluster applies them to the later calls too.
+            sent, self._variables = self._variables, call.variables
+            call = msgspec.structs.replace(call, variables={}) if call.variables == sent else call
         self._add(call)
 
     def kill(self, task: int) -> None:

@@ -54,6 +54,7 @@ class StartTask(Action, tag="start", frozen=True, gc=False):
     former_cache: str = ""
     code: str = ""  # For a cached call of an Executor, a digest of the code that computes it.
     former_keys: list[tuple[str, str]] = []  # Legacy: what `cache` and `code` may have been in earlier releases.
+    variables: dict[bytes, bytes] = {}  # See view/results/asked_variables.py.
 
 
 class LongStart(StartTask, tag="start", frozen=True, gc=False):
@@ -282,6 +283,7 @@ class Done(Report, tag="done", frozen=True, gc=False):
     cacheable: bool = True
     is_cached: bool = False  # Whether the client keeps the result beyond its job, under `Assign.cache_key`.
     raised: str = ""  # A summary of the exception that a call has returned as its result, or "".
+    variables: bytes = b""  # For a cached call, those that it has asked for (see view/results/asked_variables.py).
 
 
 class Failed(Report, tag="failed", frozen=True, gc=False):

@@ -132,6 +132,9 @@ class Rules:
     counts_gpu_instances: bool = _since(11)  # A client has as many GPUs as its inventory says, with MIG instances.
     stores_accounts: bool = _since(11)  # What a script says about its calls is logged, and stays with its job.
 
+    # --- Version 12 (release 0.9) ---
+    compares_variables: bool = _since(12)  # A cached call depends on the variables that it has asked for.
+
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""
         return limit if self.defers_work else UNLIMITED
@@ -174,6 +177,6 @@ class Rulebook:
 
 
 RULES = Rulebook({
-    "window_per_slot": {1: 2, 12: 2},  # A release has its version even if no rule changes in it.
+    "window_per_slot": {1: 2},
     **{rule.name: {FIRST: False, rule.metadata["since"]: True} for rule in fields(Rules) if rule.metadata},
 })  # fmt: skip

@@ -32,6 +32,7 @@ from tasksprint.sdk.plain import nested_too_deeply, unsafe_number
 QUOTED_BYTES = 120  # The maximum number of bytes of an invalid line that an error message quotes.
 # If a line is longer than this, the keys of its result are counted before the line is decoded.
 LARGE_BYTES = 256 * KIB
+ASKED_BYTES = 1 << 14  # The result of a worker that has asked for more variables than fit here is not cached.
 CALLS_MAX = 1 << 24  # A larger number of calls in one task would not fit a record of `task_times`.
 # The maximum number of characters that are kept of an error text that a task returns as its result (`Done.raised`).
 RAISED_CHARS = 4_000
@@ -214,6 +215,7 @@ class _Done(Struct, tag_field="type", tag="done"):
     raised_calls: Count = 0
     declined: str = ""
     took_us: Count = 0
+    variables: bytes = b""
 
 
 class Failed(Struct, tag_field="type", tag="failed"):
@@ -251,6 +253,7 @@ class Done(Struct):
     raised_calls: int = 0  # and how many of these have raised. Both are only displayed.
     declined: str = ""  # See `Failed`. If the call may wait, the result is discarded.
     took_us: int = 0  # How long an Executor's calls have taken, if they could have shared a range.
+    variables: bytes = b""  # The checksums of the variables that an Executor's worker has asked for.
 
 
 # --- From an Executor's worker -------------------------------------------------------------------------
@@ -369,8 +372,9 @@ def decode(line: bytes) -> Message:
     raised, calls = message.raised[:RAISED_CHARS], min(message.calls, CALLS_MAX) or 1
     raised_calls = min(message.raised_calls or 1, calls) if raised else 0
     unfit, declined = message.unfit[:UNFIT_CHARS], message.declined[:UNFIT_CHARS]
-    counts = calls, raised_calls, declined, message.took_us
-    return Done(message.task, pieces, message.read, unfit, message.cache, raised, *counts)
+    counts, is_cacheable = (calls, raised_calls, declined, message.took_us), len(message.variables) <= ASKED_BYTES
+    variables = message.variables if is_cacheable else b""
+    return Done(message.task, pieces, message.read, unfit, message.cache and is_cacheable, raised, *counts, variables)
 
 
 def _count_keys(line: bytes) -> None:

@@ -14,6 +14,7 @@ from tasksprint.sdk.machine_faults import CLIENT_SETTING, advice, is_full, is_ou
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.trees.sharing import NeedsCopy
 from tasksprint.worker import nested_calls, result_pieces, running, variables
+from tasksprint.worker.asked_variables import asked
 from tasksprint.worker.caller_code.main import ResultPickler, dumps_error
 from tasksprint.worker.caller_code.user_code import UNPACKED
 from tasksprint.worker.current_call import current
@@ -113,6 +114,8 @@ class CallRunner:
 
         outcome = self.run_call(request, call, load, dict if request.is_nested else partial(self._pieces, request))
         result = self.result(request, outcome, call)
+        if request.durable:
+            self._work.variables = asked.checksums()
         if not call.uses_checkpoints and (call.report_count or not self._work.has_ended_range):
             self._work.took_us = 1 + int((monotonic() - began_s) * 1e6)
         return more | result if outcome.kind == blobs.VALUE else result

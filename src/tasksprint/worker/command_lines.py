@@ -14,6 +14,7 @@ from itertools import pairwise
 SHELLS = frozenset(["sh", "ash", "bash", "dash", "ksh", "zsh"])
 # These run another command with the same variables, unlike `ssh`, `docker` or `sudo`.
 WRAPPERS = frozenset(["do", "else", "env", "exec", "find", "nice", "nohup", "then", "time", "timeout", "xargs"])
+_BEFORE_ASSIGNMENT = ("do", "then", "else", "{", "declare", "export", "local", "readonly", "typeset")
 _NAME = r"[A-Za-z_]\w*"
 _SINGLE, _DOUBLE = r"'[^']*'", r'"(?:\\.|\$\([^()]*\)|[^"\\])*+"'
 _TOKEN = re.compile(
@@ -86,6 +87,6 @@ def _expanded(text: str) -> Iterator[str]:
 def _assigned(word: str, before: Sequence[str]) -> list[str]:
     """Return the variable that a word of a command assigns, if there is one."""
     if match := re.match(rf"({_NAME})=", word):
-        is_start = all(each in ("do", "then", "else", "{", "export", "local") or "=" in each for each in before)
+        is_start = all(each in _BEFORE_ASSIGNMENT or "=" in each or each.startswith("-") for each in before)
         return [match[1]] if is_start else []
     return [word] if before[-1:] == ["for"] or "read" in before or "unset" in before else []

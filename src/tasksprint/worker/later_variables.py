@@ -1,4 +1,4 @@
-"""Repeats what a script has changed since it started a `Cluster`, among the variables that describe a machine.
+"""Repeats what a script has changed since it started a `Cluster`, among the variables that a machine keeps.
 
 The workers have inherited those, as on Slurm. `variables` has the others.
 """

@@ -22,6 +22,7 @@ from tasksprint.sdk import inheritance
 from tasksprint.sdk.machine_faults import reason_to_wait
 from tasksprint.trees.scope import Scope
 from tasksprint.worker import leaks, left_programs, lifecycle, settings, time_zone, variables
+from tasksprint.worker.asked_variables import asked
 from tasksprint.worker.caller_code import context
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.loggers import ScriptLoggers
@@ -79,6 +80,7 @@ class Worker:
         self.local = self.output.local
         for name in _NOT_INHERITED:
             os.environ.pop(name, None)
+        asked.watch()
         self._caller: str | None = None  # The id of the Executor whose calls this process runs, from the first call on.
         self._code = UserCode(self._folder)
         self.other_python = OtherPython(work, Path(self._code.folder, "sources"))
@@ -332,11 +334,10 @@ class Worker:
     # --- Applying a new context ---
 
     def _apply(self, new: Context, outputs: Any, table: Blob) -> None:
-        setup = new.setup
-        # The client has assigned GPUs to this process, so ignore the caller's choice and order.
-        if inheritance.ASSIGNED_GPUS in self._base_environment:
-            others = {name: value for name, value in setup.environment.items() if name not in inheritance.GPU_VARIABLES}
-            setup = setup._replace(environment=others)
+        # The machine keeps the GPUs that the client has assigned, with their order, and what its operator has passed.
+        kept = [*inheritance.GPU_VARIABLES] * (inheritance.ASSIGNED_GPUS in self._base_environment)
+        kept += (name for name in new.setup.of_shell if inheritance.is_passed(name, self._base_environment))
+        setup = new.setup._replace(environment={it: to for it, to in new.setup.environment.items() if it not in kept})
         is_first = self._caller is None
         if is_first:
             is_local, resets = self.local is not None, setup.resets_globals
@@ -457,6 +458,7 @@ class Worker:
         sys.argv[:] = setup.argv
         lifecycle.become_child(self._work.number, is_local=self.local is not None)
         for_children = self.install(packages)
+        asked.ignore_ended_children()
         settings.apply(setup.process_settings)
         for_children()  # The settings may have replaced PATH.
         if setup.time_zone is not None:

@@ -1,32 +1,27 @@
-"""Gives a worker the variables that its script has set, and refuses to tell the user's code that another is unset.
+"""Gives a worker its script's variables, and refuses to tell the user's code that a withheld one is unset.
 
 `executor.caller_code.variables` has the rules. Only a request by name can be refused: a lookup in `os.environ`, or a
 command line. A library, another program, and code that copies the environment see the worker's own variables.
 """
 
+import json
 import os
 import posix
 import subprocess
 import sys
 import time
 import zlib
-from collections.abc import Mapping
+from binascii import a2b_base64, b2a_base64
+from collections.abc import Container, Mapping, Sequence
 from functools import wraps
-from types import FrameType
 from typing import Any, NoReturn
 
 from tasksprint.basics.refusals import refusal
 from tasksprint.pickling import call_inputs
-from tasksprint.pickling.module_locations import SCRIPT_NAMES, may_be_user_module
+from tasksprint.worker.asked_variables import CHECKSUM_BYTES, asker, is_users_module
+from tasksprint.worker.asked_variables import checksum_of as checksum
 
-CHECKSUM_BYTES = 4
-# The packages through which the user's code asks. `posixpath` has `expandvars`.
-GO_BETWEENS = ("os", "collections", "_collections_abc", "posixpath", "subprocess", "asyncio")
-# The modules that call the user's function, which may be `os.getenv` or `os.system` itself.
-CALLERS = (
-    "tasksprint.worker.calls", "tasksprint.worker.nested_calls", "tasksprint.worker.integrations.pool_functions",
-    "tasksprint.executor.map.map_iterator", "joblib.parallel", "dask._task_spec",
-)  # fmt: skip
+IN_JOB = "TASKSPRINT_SCRIPT_VARIABLES"
 _Environ: Any = type(os.environ)
 
 
@@ -36,29 +31,43 @@ class _Refusals:
         self.latest = ""  # The error of the running call, which it may have caught.
         # Whether a call has returned after such an error. The process may have kept a wrong default since then.
         self.is_tainted = False
+        self.is_exec = False  # Whether `tasksprint exec` runs the script.
 
 
 _refusals = _Refusals()
 
 
-def checksum(name: bytes) -> bytes:
-    return zlib.crc32(name).to_bytes(CHECKSUM_BYTES)
-
-
-def apply(assigned: Mapping[str, str | None] | int, unsent: bytes) -> None:
-    """Apply the script's `Variables`. A number is that of the upload with the assigned ones."""
-    values = call_inputs.result(assigned)[0] if isinstance(assigned, int) else assigned
+def apply(
+    sent: Mapping[str, str | None] | int, unsent: bytes, of_shell: Container[str] = (), is_exec: bool = False
+) -> None:
+    """Apply the script's `Variables`. Legacy: a number is that of the upload with the values."""
+    values = call_inputs.result(sent)[0] if isinstance(sent, int) else sent
     for name, value in values.items():
+        if name in of_shell and name in os.environ:
+            continue
         if value is None:
             os.environ.pop(name, None)
         else:
             os.environ[name] = value
+    _refusals.is_exec = is_exec
     time.tzset()
     wanted = {unsent[start : start + CHECKSUM_BYTES] for start in range(0, len(unsent), CHECKSUM_BYTES)}
     _refusals.unsent = wanted - set(map(checksum, os.environb))
     if _refusals.unsent:
         _check_lookups()
         _check_commands()
+
+
+def packed(sent: Mapping[str, str | None], unsent: bytes, of_shell: Sequence[str]) -> str:
+    """Return the value of IN_JOB that stands for these arguments of `apply`."""
+    return b2a_base64(zlib.compress(json.dumps([sent, unsent.hex(), of_shell]).encode()), newline=False).decode()
+
+
+def apply_in_job() -> None:
+    """Like `apply`, for the programs of a MapReduce job. The script loads the job's file too, but lacks IN_JOB."""
+    if text := os.environ.pop(IN_JOB, ""):
+        sent, unsent, of_shell = json.loads(zlib.decompress(a2b_base64(text)))
+        apply(sent, bytes.fromhex(unsent), of_shell)
 
 
 def check_return() -> None:
@@ -85,7 +94,7 @@ def _check_lookups() -> None:
         try:
             return get(environment, name)
         except KeyError:
-            if checksum(os.fsencode(name)) not in _refusals.unsent or not _is_asked_by_user(sys._getframe(1)):
+            if checksum(os.fsencode(name)) not in _refusals.unsent or not is_users_module(asker(sys._getframe(1))):
                 raise
         _refuse(os.fsdecode(name))
 
@@ -119,7 +128,7 @@ def _check_commands() -> None:
 def _check_command(command: Any, *, is_line: bool, environment: Mapping[Any, Any] | None) -> None:
     words = command if isinstance(command, list | tuple) else [command]
     are_texts = words and all(isinstance(each, str | bytes | os.PathLike) for each in words)
-    if not (are_texts and _is_asked_by_user(sys._getframe(2))):
+    if not (are_texts and is_users_module(asker(sys._getframe(2)))):
         return
     from tasksprint.worker import command_lines
 
@@ -133,15 +142,9 @@ def _check_command(command: Any, *, is_line: bool, environment: Mapping[Any, Any
 
 
 def _refuse(name: str) -> NoReturn:
+    option = f"--env {name}" if _refusals.is_exec else f"Executor(environment={{{name!r}: os.environ[{name!r}]}})"
     _refusals.latest = (
-        f"the script has the environment variable {name} from its shell, and the worker on {os.uname().nodename} "
-        f"does not: pass it with Executor(environment={{{name!r}: os.environ[{name!r}]}})"
+        f"the script has the environment variable {name}, and the worker on {os.uname().nodename} does not. "
+        f"Credentials, places of software and a guest's variables are sent only if you name them: pass {option}"
     )
     raise refusal(_refusals.latest)  # A KeyError would make the user's code take its default.
-
-
-def _is_asked_by_user(frame: FrameType | None) -> bool:
-    while frame is not None and str(frame.f_globals.get("__name__")).partition(".")[0] in GO_BETWEENS:
-        frame = frame.f_back
-    module = None if frame is None else frame.f_globals.get("__name__")
-    return isinstance(module, str) and (module in (*SCRIPT_NAMES, *CALLERS) or may_be_user_module(module))

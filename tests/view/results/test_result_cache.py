@@ -215,7 +215,7 @@ def test_a_call_takes_over_the_entry_of_an_earlier_release(key: str) -> None:
     assert runs == [True, False, False, True, False]
     assert len({job.tasks[number].seed for number in range(1, 6)}) == 1
     world = stage.machine.world
-    assert world.cached.size == sum(result_cache.size_of(each.values) for each in world.cached.entries.values())
+    assert world.cached.size == sum(result_cache.size_of(each) for each in world.cached.entries.values())
 
 
 def test_an_earlier_entry_of_other_code_is_not_taken_over() -> None:

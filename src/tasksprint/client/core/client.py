@@ -520,7 +520,14 @@ class ClientCore:
         self.slots.free(number, attempt_id)
 
     def result_marked(
-        self, attempt_id: AttemptId, unfit: str, *, cacheable: bool, raised: str = "", has_printed: bool = False
+        self,
+        attempt_id: AttemptId,
+        unfit: str,
+        *,
+        cacheable: bool,
+        raised: str = "",
+        has_printed: bool = False,
+        variables: bytes = b"",
     ) -> None:
         """Record what the node reported along with the attempt's result, to include it in the `Done` report.
 
@@ -530,6 +537,7 @@ class ClientCore:
         attempt = self.live(attempt_id)
         if attempt is not None:
             attempt.unfit, attempt.cacheable, attempt.has_printed = unfit, cacheable, has_printed
+            attempt.variables = variables if attempt.assign.cache_key else b""
             attempt.raised = raised.strip().partition("\n")[0][: limits.RAISED_SUMMARY_CHARS]
 
     def call_timed(self, attempt_id: AttemptId, took_us: int) -> None:

@@ -72,7 +72,7 @@ def build_done_report(attempt: AttemptRecord, result: Result, info: JobInfo) -> 
     inputs = sorted(attempt.made_of)
     marks = (attempt.unfit, attempt.cacheable, attempt.is_cached)
     sizes, raised = (result.size, result.read, result.run_us), attempt.raised if info.called else ""
-    report = Done(*attempt.id, result.digest, *sizes, values, inputs, *marks, raised=raised)
+    report = Done(*attempt.id, result.digest, *sizes, values, inputs, *marks, raised, attempt.variables)
     if len(inputs) > MANY_INPUTS and len(pack(report)) > REPORT_BYTES:
         raise InvalidResult(
             "protocol", f"the task has too many prerequisites ({len(inputs)}) to be reported: gather them in stages"

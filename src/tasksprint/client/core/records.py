@@ -55,6 +55,7 @@ class AttemptRecord(Struct, eq=False):
     # text is copied into the `Done` report.
     unfit: str = ""
     cacheable: bool = True
+    variables: bytes = b""  # See `operations.Done`.
     raised: str = ""  # A summary of the exception that the result holds, or "".
     has_printed: bool = False  # Whether the attempt has left output for its script.
     took_us: int = 0  # See `wire.ranges.TOOK`.

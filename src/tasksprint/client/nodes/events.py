@@ -90,10 +90,11 @@ class NodeEvents:
             self._logs.add_details(attempt_id, details)
         elif done.calls != 1:
             self._logs.add_details(attempt_id, RunDetails(calls=done.calls))
-        if done.unfit or done.raised or not done.cache or run.has_printed:
+        if done.unfit or done.raised or not done.cache or run.has_printed or done.variables:
             runtime.core.result_marked(
-                attempt_id, done.unfit, cacheable=done.cache, raised=done.raised, has_printed=run.has_printed
-            )
+                attempt_id, done.unfit, cacheable=done.cache, raised=done.raised, has_printed=run.has_printed,
+                variables=done.variables,
+            )  # fmt: skip
         # A call returns its exception as its result, and a missing or corrupt input may have caused that exception.
         keep = partial(self._results.result, attempt_id, run, done, run_us)
         is_call = runtime.is_called(attempt_id[0])

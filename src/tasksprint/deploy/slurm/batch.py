@@ -32,6 +32,10 @@ CPU_OPTIONS = (
 # The variables that the batch script unsets. They describe the login session or another cluster, and would mislead the
 # daemons.
 UNSET = "SSH_CONNECTION TASKSPRINT_COORDINATORS TASKSPRINT_CLUSTER TASKSPRINT_SECRET_FILE"
+# These describe our own array of machines. A call must see the index of its script's array instead.
+OF_ARRAY = " ".join(
+    f"SLURM_ARRAY_{each}" for each in ("JOB_ID", "TASK_ID", "TASK_COUNT", "TASK_MIN", "TASK_MAX", "TASK_STEP")
+)
 LOG_END_BYTES = 4096
 SETUP_OUTPUT_CHARS = 600
 JOINED = "joined"  # The name of the file that shows in a machine's directory that its latest job's client has joined.
@@ -279,6 +283,7 @@ def submission(
         *shell_lines.END_TIME,
         f"export TASKSPRINT_HOME={shlex.quote(str(home().absolute()))}",
         f"unset {UNSET}",
+        f"unset {OF_ARRAY}",
         *_start_lines(options, arguments, is_autoscaled=bool(autoscaled_as)),
     ]
     return Submission(cluster, numbers, requests, body, [hosts] if (hosts := options.value_of(*excludes)) else [])

@@ -11,14 +11,16 @@ import secrets
 import sys
 import threading
 import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
+from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from tasksprint import limits
-from tasksprint.executor.caller_code import archives, main_module, variables
+from tasksprint.executor.caller_code import archives, main_module
 from tasksprint.executor.caller_code.requirements import Requirements
 from tasksprint.executor.caller_code.sender import GlobalsTable, StateSender
+from tasksprint.executor.caller_code.sent_variables import Destination, SentVariables
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
@@ -26,15 +28,13 @@ from tasksprint.executor.seeds import ScriptSeeds
 from tasksprint.pickling import bytecode, secret_variables
 from tasksprint.pickling.by_value import Call
 from tasksprint.pickling.call_inputs import result as uploaded
-from tasksprint.programs.site_variables import ScriptVariables
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.worker import coverage_measurement, later_variables, settings
-from tasksprint.worker import variables as worker_variables
+from tasksprint.worker import coverage_measurement, settings
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.loggers import DISABLED
 from tasksprint.worker.caller_code.receiver import MIRROR, has_mirror
-from tasksprint.worker.settings import ProcessSetting
 from tasksprint.worker.time_zone import Zone, describe
+from tasksprint.worker.variables import IN_JOB
 
 if TYPE_CHECKING:
     from tasksprint.executor.caller_code import spawn
@@ -49,16 +49,17 @@ LOGGED_PART_BYTES = 512 * limits.KIB  # The largest chunk of data that is sent t
 # An archive of at most this size is sent through the replicated log. The calls of a named Executor can then recover the
 # archive even when the script is no longer connected.
 LOGGED_BYTES = 4 * limits.MIB
-ZONE_SOURCE = """
+JOB_SOURCE = """
 from tasksprint.worker.time_zone import apply_in_job as _apply_time_zone
+from tasksprint.worker.variables import apply_in_job as _apply_variables
+_apply_variables()
 _apply_time_zone({zone!r})
 """
 
 
-class ContextOwner(pickles.Owner, Protocol):
+class ContextOwner(pickles.Owner, Destination, Protocol):
     """What `Contexts` needs in order to send a context to the cluster."""
 
-    variables: ScriptVariables | None  # It is set if the script has started the cluster.
     is_named: bool
 
     def log(self, pickled: Pickled, *, is_secret: bool = False) -> Shared: ...
@@ -107,8 +108,14 @@ class Preparation:
         return describe(self.environment.get("TZ", os.environ.get("TZ")))
 
     def job_source(self) -> str:
-        """Return the source that gives the programs of a MapReduce job their packages and their time zone."""
-        return self.requirements.job_source() + ZONE_SOURCE.format(zone=self.time_zone())
+        """Return the source that gives the programs of a MapReduce job their packages, variables and time zone."""
+        return self.requirements.job_source() + JOB_SOURCE.format(zone=self.time_zone())
+
+    def job_environment(self, cluster: Destination) -> dict[str, str]:
+        """Return the variables of a MapReduce job on a cluster that is not local."""
+        # Both of the job's commands have them, and need some room of their own.
+        room = limits.COMMAND_BYTES * 3 // 8 - sum(len(each) for pair in self.environment.items() for each in pair)
+        return {IN_JOB: SentVariables(self.environment, {}, cluster).for_job(room), **self.environment}
 
     @property
     def identity(self) -> str:
@@ -123,6 +130,7 @@ class SentContext(NamedTuple):
     blob: Blob
     given: dict[int, Any]  # The uploaded data that the context depends on.
     initializer: Pickled | None = None  # With its arguments.
+    variables: Callable[[], dict[bytes, bytes]] = dict  # It describes them to the result cache.
 
 
 class Contexts:
@@ -139,6 +147,7 @@ class Contexts:
         self._first_environment = dict(os.environ)  # The environment that a local cluster was started with.
         self.caller = secrets.token_hex(8)
         self._setup: Setup | None = None
+        self._variables: Callable[[], dict[bytes, bytes]] = dict
         self._of_packages: dict[int, Shared] = {}  # The uploads that the requirements need.
         self._hidden: dict[int, Shared] = {}  # The data of `_secret` and `_hide`.
         self._local: tuple[list[str], bytes] = [], b""  # On a local cluster, `sys.path` and the key for managers.
@@ -178,8 +187,8 @@ class Contexts:
         calls, is_local = [*settings.changed().values()] if inherits else [], self._owner.is_local
         seeds_torch: Any = "tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}
         calls.append(seeds_torch if preparation.seeds is None else preparation.seeds.setting())
-        if not is_local:
-            calls[:0] = self._variable_settings()
+        variables = SentVariables(preparation.environment, self._first_environment, self._owner)
+        calls[:0], self._variables = variables.settings(self._secret, self._hide), cache(variables.describe)
         method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
         if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
             calls.append(("multiprocessing", "set_start_method", (method, True), {}))
@@ -187,10 +196,9 @@ class Contexts:
             calls.append(("logging", "captureWarnings", (True,), {}))
         if is_local and (measured := coverage_measurement.settings()):
             calls.append((coverage_measurement.__name__, "start", (measured,), {}))
-        changed = self._first_environment.items() ^ os.environ.items() if is_local else ()
         return Setup(
             caller=self.caller,
-            environment=self._secret({name: os.getenv(name) for name, _ in changed} | preparation.environment),
+            environment=self._secret(variables.from_start),
             requirements=(),
             initializer=self.initializer and (self.initializer[0].blob, self.initializer[1].blob),
             main=main_module.attributes(),
@@ -204,18 +212,9 @@ class Contexts:
             resets_globals=self.resets_globals,
             watch=self.watch(),
             programs=b"" if is_local else _programs(),
+            of_shell=variables.of_shell,
             **(_loggers() if self.state.sends_loggers else {}),
         )
-
-    def _variable_settings(self) -> Iterator[ProcessSetting]:
-        given, inherited = self._preparation.environment, self._owner.variables
-        changes = {name: each for name, each in inherited.changes().items() if name not in given} if inherited else {}
-        if bound := {name: each for name, each in changes.items() if variables.is_bound(name)}:
-            yield later_variables.__name__, "apply", (self._hide(bound),), {}
-        assigned, unsent = variables.of_script(given)
-        assigned |= {name: now for name, (_, now) in changes.items() if name not in bound}
-        if assigned or unsent:
-            yield worker_variables.__name__, "apply", (self._secret(assigned), unsent), {}
 
     def _secret(self, values: Mapping[str, str | None]) -> Any:
         """Send the values of variables apart from the context, and return what is unpickled as them."""
@@ -258,11 +257,11 @@ class Contexts:
         given = given | {it.number: it for each in self._uploads.values() for it in each if it.number in parts}
         given |= {number: it for each in self._of_initializer() for number, it in each.given.items()}
         given |= self._hidden | self._of_packages
-        initializer = None if self.initializer is None else self.initializer[0]
+        rest = None if self.initializer is None else self.initializer[0], self._variables
         if owner.is_temporary or len(made.data) <= INLINE_BYTES:
-            return SentContext(owner.write(made) if owner.is_temporary else made.blob, given, initializer)
+            return SentContext(owner.write(made) if owner.is_temporary else made.blob, given, *rest)
         shared = owner.log(made) if len(made.data) <= LOGGED_PART_BYTES else owner.give(made)
-        return SentContext(shared.number, {**given, shared.number: shared}, initializer)
+        return SentContext(shared.number, {**given, shared.number: shared}, *rest)
 
     def _store(self, data: bytes) -> tuple[bytes | int, ...]:
         """Upload data unless it is small enough to embed, and return its parts."""

@@ -1,62 +1,57 @@
-"""Decides which of the script's environment variables travel with its calls. `worker.variables` applies them.
+"""Decides which of the script's environment variables its calls get on a cluster. `worker.variables` applies them.
 
-1. A variable that the script has set, changed or deleted since its process started travels.
-2. The value of any other is never sent. The worker learns only a checksum of its name, so that it can refuse a call
+A call gets the script's variables, except for these. `variable_kinds` has the lists.
+
+1. Those that describe the machine stay the machine's. Unless they are search paths, GPUs or thread limits, the script
+   can still set them itself.
+2. The shell's value gives way to one that the machine has, as from `--pass-env` or from its login.
+3. A credential of the shell is withheld. The worker learns only a checksum of its name, so that it can refuse a call
    that asks for it.
-3. Variables that describe a machine, a login, GPUs or thread limits are left out of both. So are those of the time
-   zone, which always travels (`worker.time_zone`).
+4. A guest withholds all of the shell's values, and those of rule 1 that the script has set.
 """
 
 import os
-import re
 from collections.abc import Container, Mapping
 from contextlib import suppress
-from fnmatch import translate
 from functools import cache
 from typing import NamedTuple
 
-from tasksprint.programs.inherited import MACHINE_VARIABLES
-from tasksprint.programs.site_variables import FOR_INSTALLER, NEVER_PASSED, OF_SESSION
-from tasksprint.sdk.inheritance import THREADS
-from tasksprint.worker.variables import checksum
+from tasksprint.executor.caller_code import variable_kinds as kinds
 
-OF_MACHINE = (
-    *MACHINE_VARIABLES, *FOR_INSTALLER, *NEVER_PASSED, "HOST", "HOSTNAME", "HOSTTYPE", "OSTYPE", "MACHTYPE", "TMP",
-    "TEMP", "LD_*", "DYLD_*", "PYTHON*", "VIRTUAL_ENV*", "CONDA_*", "JAVA_HOME", "MANPATH", "MODULEPATH", "MODULESHOME",
-    "LOADEDMODULES", "LMOD_*", "SLURMD_*", "PBS_*", "LSB_*", "SGE_*", "KUBERNETES_*", "QT_*PATH", "QT_QPA_FONTDIR",
-)  # fmt: skip
-OF_LOGIN = (
-    *OF_SESSION, "SSH_*", "USER", "USERNAME", "LOGNAME", "SUDO_*", "MAIL", "SHELL", "SHLVL", "PWD", "OLDPWD", "_",
-    "LANG", "LANGUAGE", "LC_*", "XDG_*", "DBUS_*", "DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "KRB5CCNAME", "TERM",
-    "TERM_*", "COLORTERM", "COLUMNS", "LINES", "TMUX*", "STY", "EDITOR", "PAGER", "GIT_PAGER",
-    # A notebook's kernel sets these for its own display. Its backend for matplotlib may not be installed elsewhere.
-    "JPY_*", "MPLBACKEND", "CLICOLOR*", "FORCE_COLOR", "PYDEVD_*",
-)  # fmt: skip
-OF_GPUS_AND_THREADS = (*THREADS, "OMP_*", "KMP_*", "GOMP_*", "NVIDIA_VISIBLE_DEVICES", "CUDA_HOME", "CUDA_PATH")
 _AT_IMPORT = dict(os.environ)
 
 
 class Variables(NamedTuple):
-    assigned: dict[str, str | None]  # None stands for a deleted one.
-    unsent: bytes  # The checksums of the names of the others.
+    assigned: dict[str, str | None]  # What the script has set, changed or deleted. None stands for a deleted one.
+    of_shell: dict[str, str]
+    withheld: list[str]
 
 
-def of_script(given: Container[str]) -> Variables:
-    """Return the present state, without the variables that are `given` in `environment=`."""
-    first, now = at_start(), os.environ.copy()
-    names = [name for name in sorted(first.keys() | now.keys()) if name not in given and not is_bound(name)]
-    assigned = {name: now.get(name) for name in names if first.get(name) != now.get(name)}
-    return Variables(assigned, b"".join(checksum(os.fsencode(name)) for name in names if name not in assigned))
+def divided(first: Mapping[str, str], now: Mapping[str, str], given: Container[str], *, is_guest: bool) -> Variables:
+    """Sort the variables of a script that was started with `first`, except those `given` in `environment=`."""
+    found = Variables({}, {}, [])
+    for name in sorted(first.keys() | now.keys()):
+        value = now.get(name)
+        if name in given or kinds.is_fixed(name):
+            continue
+        if value == first.get(name):
+            _add_of_shell(found, name, now[name], is_guest=is_guest)
+        elif not kinds.is_bound(name) or not (is_guest or kinds.is_in_environment(value)):
+            found.assigned[name] = value
+        elif is_guest and value is not None:
+            found.withheld.append(name)
+    return found
 
 
-def is_bound(name: str) -> bool:
-    """Return whether a variable falls under rule 3."""
-    return _bound().match(name) is not None
-
-
-@cache
-def _bound() -> re.Pattern[str]:
-    return re.compile("|".join(map(translate, (*OF_MACHINE, *OF_LOGIN, *OF_GPUS_AND_THREADS, "TZ", "TZDIR"))))
+def _add_of_shell(found: Variables, name: str, value: str, *, is_guest: bool) -> None:
+    is_setting = kinds.is_setting(name, value)
+    if not is_setting and (kinds.is_among(name, kinds.OF_MACHINE) or (is_guest and name not in kinds.DECISIVE)):
+        return
+    is_place = kinds.is_among(name, kinds.OF_SOFTWARE) or kinds.is_in_environment(value)
+    if is_guest or is_place or kinds.is_credential(name, value):
+        found.withheld.append(name)
+    else:
+        found.of_shell[name] = value
 
 
 @cache

@@ -59,6 +59,9 @@ class Owner(Protocol):
     is_local: bool  # Whether the nodes can see this machine's files.
     is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
 
+    @property
+    def is_guest(self) -> bool: ...
+
     def give(self, pickled: Pickled) -> Shared: ...
 
     def lend(self, primitive: Any) -> Any: ...

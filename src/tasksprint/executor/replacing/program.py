@@ -15,6 +15,7 @@ from importlib.machinery import SourceFileLoader
 from types import ModuleType, TracebackType
 from typing import Any
 
+from tasksprint.basics import process_role
 from tasksprint.executor.replacing import replacement
 
 REQUEST = "TASKSPRINT_EXEC"  # It has the options, which may be secret and so stay off the command line.
@@ -24,6 +25,7 @@ def main() -> None:
     request = json.loads(os.environ.pop(REQUEST))
     if request.get("has_added_seed"):  # The interpreter has read it, and the program's children must not inherit it.
         del os.environ["PYTHONHASHSEED"]
+    process_role.is_exec = True
     settings, name = request["settings"], sys.argv[1]
     del sys.argv[0]
     try:

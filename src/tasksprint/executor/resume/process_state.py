@@ -7,39 +7,23 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from fnmatch import translate
 from functools import cached_property
 from typing import Any
 
 from xxhash import xxh3_128_digest
 
-from tasksprint.executor.caller_code import reach, script_packages, syntax_digest, variables
+from tasksprint.executor.caller_code import reach, script_packages, syntax_digest, variable_kinds, variables
 from tasksprint.executor.caller_code.imported_code import compiled, read_source
 from tasksprint.observer.events import stamp_of
 from tasksprint.pickling import bytecode
 from tasksprint.pickling.module_locations import location_of
 from tasksprint.trees.scope import BYTECODE
+from tasksprint.worker.asked_variables import EVERY
 from tasksprint.worker.packages import distributions
 from tasksprint.worker.packages.distributions import Distribution, normalized
 from tasksprint.worker.uses import facts
-from tasksprint.worker.uses.facts import EVERY, Fact
+from tasksprint.worker.uses.facts import Fact
 from tasksprint.worker.uses.files import DIGESTED_BYTES
-
-# These differ between terminals, editors, notebooks and desktops, or between their windows.
-OF_WINDOW = (
-    "WINDOWID", "*_SESSION", "*_SESSION_*", "SESSION_*", "*_SOCK", "*_SOCKET", "*_PID", "*_TTY", "ALACRITTY_*",
-    "DESKTOP_*", "GHOSTTY_*", "GIO_*", "GNOME_*", "ITERM_*", "KITTY_*", "KONSOLE_*", "VSCODE_*", "VTE_*", "WEZTERM_*",
-    "WSL_INTEROP", "WT_*", "ZELLIJ*", "JUPYTERHUB_*", "INVOCATION_ID", "JOURNAL_STREAM", "MANAGERPID*", "MOTD_SHOWN",
-    "MEMORY_PRESSURE_*", "SECURITYSESSIONID", "LS_COLORS", "PS1", "PYTEST_CURRENT_TEST", "*_ASKPASS*", "*COLOR",
-    "*COLOR_FORCE", "*PAGER", "*EDITOR", "*_DESKTOP", "*ZDOTDIR", "BROWSER", "*DEBUGPY*", "ELECTRON_*", "GDK_*",
-    "GTK_*", "IDEA_*", "PYCHARM_*", "PYDEVD_*", "INSIDE_EMACS", "NVIM*", "TERM", "TERMINAL_*", "TERMINFO*",
-    "MPLBACKEND",
-)  # fmt: skip
-# These belong to a machine, but decide what a program computes.
-DECISIVE = ("PYTHONPATH", "PYTHONHASHSEED", "LD_LIBRARY_PATH", "LD_PRELOAD")
-# A script may set these, but they only say where and how quickly a call runs.
-OF_RESOURCES = (*variables.OF_GPUS_AND_THREADS, "*_VISIBLE_DEVICES", "TASKSPRINT_*", "JPY_*", "PATH")
-_is_of_window, _is_of_resources = (re.compile("|".join(map(translate, it))).match for it in (OF_WINDOW, OF_RESOURCES))
 
 
 class ProcessState:
@@ -96,10 +80,8 @@ class ProcessState:
 
     def _counts(self, name: str) -> bool:
         """Return whether a variable counts although the user's own code has not asked for it."""
-        if name in DECISIVE or not (variables.is_bound(name) or _is_of_window(name)):
-            return True
-        is_set_by_script = self._variables.get(name) != variables.at_start().get(name)
-        return is_set_by_script and not (_is_of_resources(name) or _is_of_window(name))
+        value = self._variables.get(name)
+        return variable_kinds.counts(name, value, is_assigned=value != variables.at_start().get(name))
 
     def _of_program(self, path: str) -> Any:
         """Describe what a search finds under the program's name. The file that was started is an input besides."""

@@ -16,8 +16,9 @@ from tasksprint.executor.resume.file_states import current_stamp_of
 from tasksprint.executor.resume.process_state import ProcessState
 from tasksprint.pickling.module_locations import Location, location_of
 from tasksprint.trees.scope import BYTECODE
+from tasksprint.worker.asked_variables import EVERY
 from tasksprint.worker.packages import distributions
-from tasksprint.worker.uses.facts import EVERY, MODULE, PROGRAM, TICK_NS, UNKNOWN, VARIABLE, Fact
+from tasksprint.worker.uses.facts import MODULE, PROGRAM, TICK_NS, UNKNOWN, VARIABLE, Fact
 
 
 class Sender(NamedTuple):

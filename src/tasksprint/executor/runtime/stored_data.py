@@ -20,6 +20,7 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.pickling import blobs, shared_memory
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
+from tasksprint.wire.credentials import Holder
 
 if TYPE_CHECKING:
     from tasksprint.basics.once import Once
@@ -58,6 +59,10 @@ class StoredData:
         self._logged: dict[int, StartTask | int] = {}
 
     # --- Any thread ---
+
+    @property
+    def is_guest(self) -> bool:
+        return not self.is_local and Holder(self._job.cluster.result().connection.identity.secret).own().is_guest
 
     def lend(self, primitive: Any) -> Any:
         """Reduce an object of `multiprocessing`. Return NotImplemented if the workers cannot use it.

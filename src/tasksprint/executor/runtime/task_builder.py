@@ -79,6 +79,8 @@ def task_of(call: Call[Any], task: int, place: Place) -> StartTask:
     fields = option_encoding.log_fields(options)
     (fields["cache"], fields["code"]), *former = dict.fromkeys(request.cache_keys.values()) or [("", "")]
     fields["former_keys"] = list(map(tuple, former))
+    if request.identity:
+        fields["variables"] = request.context.variables()
     # The cluster cannot retry crashes without also retrying timeouts, so add crash retries only if there is no time
     # limit.
     if not options["timeout_s"]:

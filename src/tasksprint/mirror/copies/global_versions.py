@@ -274,7 +274,7 @@ class GlobalVersions:
             found.pickled.names.update(named_nans.used_by(found.pickled) if nans else ())
             found.pickled.assigned |= whole.assigned
         samples = {type(each): each for _, each in objects.values()}.values()
-        hashed = stored_hashes.among(samples, is_local=self._owner.is_local)
+        hashed = stored_hashes.among(samples, self._owner)
         found.flaws.hashed = [type(it) for it in hashed if id(it) in subject.memo.copy()]
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.

@@ -114,7 +114,7 @@ class ScriptGlobals:
         is_wanted = self._snapshots.may_need_script
         if hashed := hashed_globals.among(needs, used, self._snapshots):
             optional[text_hashes.HASHED] = versions.entry(text_hashes.HASHED, plain(tuple(hashed)))
-        importable = set(hashed.importable if hashed and not stored_hashes.is_seed_shared(self._owner.is_local) else ())
+        importable = set(hashed.importable if hashed and not stored_hashes.is_seed_shared(self._owner) else ())
         if source := source_entry(needed, taken, importable, is_wanted=is_wanted, initializes=initializes):
             optional[SOURCE] = versions.entry(SOURCE, source)
         if lacking := sorted({*_lacking(needs, used, taken)}):

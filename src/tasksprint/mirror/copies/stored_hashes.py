@@ -16,6 +16,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.variables import at_start
+from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.mirror.copies.hashed_cycles import HASH_MIN, is_hashed
 from tasksprint.mirror.copies.text_hashes import has_text
 from tasksprint.pickling import bytecode, effects, layout
@@ -23,16 +24,16 @@ from tasksprint.pickling import bytecode, effects, layout
 FIELDS_MAX = 5  # A stored hash is compared with that of every tuple of the first this many constant attributes.
 
 
-def is_seed_shared(is_local: bool) -> bool:
-    """Return whether texts have the script's hashes in the workers, which have the seed 0 unless they inherit one."""
-    seed = os.environ.get("PYTHONHASHSEED", "0") if is_local else "0"
+def is_seed_shared(owner: Owner | None) -> bool:
+    """Return whether texts have the script's hashes in the workers, which have the seed 0 unless they get another."""
+    seed = os.environ.get("PYTHONHASHSEED", "0") if owner and (owner.is_local or not owner.is_guest) else "0"
     if sys.flags.ignore_environment or (seed == "0" and sys.flags.hash_randomization):  # See `python -E` and `-R`.
         return False
     return seed.isdigit() and seed == at_start().get("PYTHONHASHSEED")  # Setting it later does not affect the script.
 
 
-def among(values: Iterable[Any], *, is_local: bool) -> list[Any]:
-    if is_seed_shared(is_local):
+def among(values: Iterable[Any], owner: Owner) -> list[Any]:
+    if is_seed_shared(owner):
         return []
     return [each for each in values if is_hashed(type(each)) and _has_hash_of_text(each)]
 

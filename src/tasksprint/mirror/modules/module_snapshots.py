@@ -388,7 +388,7 @@ def _has_hook(value: Any) -> bool:
 
 def _hashes_at_import(module: str, functions: set[str], owner: Owner | None) -> bool:
     """Return whether a module's import calls `id`, or `hash` with another seed than a worker's."""
-    names = {"id"} if is_seed_shared(bool(owner and owner.is_local)) else {"id", "hash"}
+    names = {"id"} if is_seed_shared(owner) else {"id", "hash"}
     if (code := code_on_disk(module)) is None or (names | functions).isdisjoint(bytecode.names_in(code)):
         return False
     top = Code(code, vars(sys.modules[module]))

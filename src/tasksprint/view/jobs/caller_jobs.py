@@ -33,7 +33,7 @@ from tasksprint.view.operations import (
     Withdraw,
     unpack_calls,
 )
-from tasksprint.view.results import result_cache
+from tasksprint.view.results import asked_variables, result_cache
 from tasksprint.view.script_account import ScriptAccount
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.job_state import JobState
@@ -195,6 +195,8 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
         return
     problem = decisions.validate_task(state, job, action) or _why_barred(state, job, action)
     job.next_task += 1
+    if state.rules.compares_variables:
+        asked_variables.register(job, action)
     if problem:
         action = StartTask(action.task, action.name[:NAME_CHARS], b"null")
     elif action.cache and state.rules.migrates_cache_entries:

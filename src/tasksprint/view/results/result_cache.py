@@ -15,11 +15,12 @@ The entry of an Executor's call also records a digest of its code, and serves no
 part of the identity, so an edit leaves the call's seed as it is, and the new result replaces the old one. An entry from
 before version 10 of the rules has no digest, and gets that of the first call that finds it.
 
+Likewise, it serves no script that has other values for the variables that the call has asked for (`asked_variables`).
+
 An entry's key includes the job's owner, so it serves only that user. Entries from before version 6 of the rules have no
 owner, and serve only holders of the cluster secret.
 """
 
-from collections.abc import Mapping
 from itertools import islice
 
 from msgspec import Struct
@@ -29,6 +30,7 @@ from tasksprint.basics import codec
 from tasksprint.limits import RESULT_CACHE_BYTES
 from tasksprint.view.client_changes import CachedResult
 from tasksprint.view.operations import Done, StartTask, pack
+from tasksprint.view.results import asked_variables
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.job_state import JobState
 from tasksprint.view.state.records import Client, Task
@@ -48,6 +50,8 @@ class CacheEntry(Struct, array_like=True, frozen=True, gc=False):
     code: str = ""  # The digest of the code that has computed the result, or "" if that is unknown.
     is_current: bool = False  # Legacy: whether it has been stored or looked up since version 11 of the rules.
     alias: str = ""  # Legacy: if set, this is no entry, and the call's entry has this key of an earlier release.
+    variables: bytes = b""  # The checksums of the variables that the call or its inputs have asked for,
+    of_variables: bytes = b""  # and a digest of their values.
 
 
 def identity(state: ClusterState, job: JobState, action: StartTask) -> bytes:
@@ -114,10 +118,10 @@ def has_former_entries(state: ClusterState) -> bool:
 def _replace(state: ClusterState, key: bytes, entry: CacheEntry | None) -> None:
     """Remove an entry, and add another in its place as the most recently used."""
     if (before := state.cached.entries.pop(key, None)) is not None:
-        state.cached.size -= size_of(before.values)
+        state.cached.size -= size_of(before)
     if entry is not None:
         state.cached.entries[key] = entry
-        state.cached.size += size_of(entry.values)
+        state.cached.size += size_of(entry)
     state.cached.changes += 1
 
 
@@ -148,7 +152,8 @@ def find(state: ClusterState, job: JobState, task: Task) -> CacheEntry | None:
         return None
     entry = replace(entry, code=entry.code or task.spec.code, is_current=state.rules.migrates_cache_entries)
     _replace(state, key, entry)
-    if task.spec.code not in ("", entry.code):
+    of_variables = asked_variables.digest(job, task.number, entry.variables)
+    if task.spec.code not in ("", entry.code) or of_variables != entry.of_variables:
         return None
     return entry if holder_of(state, entry) or all(name in entry.values for name in task.spec.keys) else None
 
@@ -197,12 +202,26 @@ def keep(state: ClusterState, job: JobState, task: Task, report: Done, client: C
     if not is_usable:  # The earlier holder could not supply the result, and this client has no room for it.
         _replace(state, key, None)
         return
-    is_current = state.rules.migrates_cache_entries
-    _replace(state, key, CacheEntry(report.digest, report.size, report.values, holder, task.spec.code, is_current))
+    is_current, asked = state.rules.migrates_cache_entries, _asked_variables(state, job, task, report)
+    entry = CacheEntry(report.digest, report.size, report.values, holder, task.spec.code, is_current)
+    _replace(state, key, replace(entry, variables=asked, of_variables=asked_variables.digest(job, task.number, asked)))
     if state.cached.size > RESULT_CACHE_BYTES:
         # Evict down to 99% of the limit, so that evictions are rare. Python is slow to find a dict's first key after
         # many deletions.
         evict(state, RESULT_CACHE_BYTES - (RESULT_CACHE_BYTES // 100 if state.rules.evicts_in_batches else 0))
+
+
+def _asked_variables(state: ClusterState, job: JobState, task: Task, report: Done) -> bytes:
+    """Return those of a call and of the calls whose results it has got. One without an entry may have asked for all."""
+    if not (description := asked_variables.description(job, task.number)):
+        return b""
+    found = set(asked_variables.split(report.variables))
+    for source in (job.tasks[number] for number in task.inputs):
+        if source.identity:
+            entry = state.cached.entries.get(_stored_key(state, job, source.identity))
+            is_known = entry is not None and entry.digest == source.digest
+            found.update(asked_variables.split(entry.variables) if entry and is_known else description)
+    return asked_variables.joined(found)
 
 
 def evict(state: ClusterState, size: int) -> None:
@@ -211,11 +230,11 @@ def evict(state: ClusterState, size: int) -> None:
     for name, entry in state.cached.entries.items():
         if state.cached.size <= size:
             break
-        state.cached.size -= size_of(entry.values)
+        state.cached.size -= size_of(entry)
         gone.append(name)
     for name in gone:
         del state.cached.entries[name]
 
 
-def size_of(values: Mapping[str, bytes]) -> int:
-    return ENTRY_BYTES + sum(map(len, values)) + sum(map(len, values.values()))
+def size_of(entry: CacheEntry) -> int:
+    return ENTRY_BYTES + sum(map(len, entry.values)) + sum(map(len, entry.values.values())) + len(entry.variables)

@@ -122,9 +122,12 @@ class CallerRecord(Struct):
     # Legacy: for each client that has shared the script's directory under release 0.7, the actors for which that is
     # known, or 0 for all tasks (see legacy/view/homes_0_7.py).
     homes: dict[str, list[int]] = {}
+    # The first cached task of each script, with its variables (see view/results/asked_variables.py).
+    variables: list[tuple[int, dict[bytes, bytes]]] = []
 
     def reduce(self) -> None:
         self.copies, self.declined, self.supplied, self.homes = SecondCopies(), DeclinedTasks(), "", {}
+        self.variables = []
 
 
 class JobPlacement(Struct):

@@ -415,7 +415,7 @@ def read_piece(state: ClusterState, row: Row, piece: SnapshotChunk) -> None:
     elif kind == "known":
         for identity, known in _known.decode(data):
             state.cached.entries[identity] = known
-            state.cached.size += size_of(known.values)
+            state.cached.size += size_of(known)
     elif kind == "kept":
         state.retention.kept.update({row.job: row for row in _kept.decode(data)})
     elif kind == "job":

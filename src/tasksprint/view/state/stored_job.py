@@ -22,7 +22,7 @@ LAYOUT = (
     "times.began_s", "times.ended_s", "task_data.has_released", "result.stopping", "result.ending", "placement.served",
     "task_data.lineage", "placement.proven", "placement.recovery_ms", "placement.companion", "task_data.old_digests",
     "actors", "has_actors", "calls.recalls", "counts.raised", "placement.cut_off", "calls.has_waited", "calls.copies",
-    "calls.declined", "calls.supplied", "calls.homes", "calls.account",
+    "calls.declined", "calls.supplied", "calls.homes", "calls.account", "calls.variables",
 )  # fmt: skip
 
 

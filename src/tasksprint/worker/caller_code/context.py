@@ -41,6 +41,7 @@ class Setup(NamedTuple):
     time_zone: Zone | None = None  # None on a local cluster, whose workers inherit it.
     watch: tuple[Any, ...] = ()  # With `resume=`, the fields of `uses.watch.Watch`.
     programs: bytes = b""  # Unless the cluster is local, the checksums of the names on the script's PATH.
+    of_shell: Sequence[str] = ()  # The names in `environment` that give way to a machine's `--pass-env`.
 
 
 class Context(NamedTuple):

@@ -28,7 +28,6 @@ from tasksprint.worker.uses import reading
 #     UNKNOWN    why something may have been missed          None
 READ, WRITTEN, UPDATED, APPENDED, LISTED, UNSEEN, PROGRAM, MODULE, PACKAGE, VARIABLE, SETTING, UNKNOWN = range(12)
 OUTPUTS = WRITTEN, UPDATED, APPENDED
-EVERY = b"="
 TICK_NS = 10**7  # A file's times can be so far behind the clock.
 type Fact = tuple[int, bytes, Any]
 
