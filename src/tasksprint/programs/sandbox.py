@@ -60,18 +60,24 @@ class Sandbox:
     """Builds the `bwrap` command lines for the programs of one daemon."""
 
     def __init__(
-        self, owner: Path, hidden: Callable[[], Iterable[Path]], kind: str = BWRAP, group: Cgroup | None = None
+        self,
+        owner: Path,
+        hidden: Callable[[], Iterable[Path]],
+        kind: str = BWRAP,
+        group: Cgroup | None = None,
+        hidden_from_guests: Callable[[], Iterable[Path]] | None = None,
     ) -> None:
         """Check that bubblewrap works on this machine, and raise NoSandbox if it does not.
 
         `owner` is the data directory of the client or coordinator, which contains `jobs/ID/...`. `hidden` is called
-        whenever a program starts, and returns the files and directories that hold keys or users' data.
+        whenever a program starts, and returns the files and directories that hold keys or users' data. For a
+        guest's program, `hidden_from_guests` takes its place.
         """
         program = shutil.which("bwrap")
         if program is None:
             remedy = "install bubblewrap, or" if sys.platform == "linux" else "it needs Linux, so"
             raise NoSandbox(f"there is no `bwrap` on this machine: {remedy} pass --sandbox none")
-        self.group = group
+        self.group, self._hidden_from_guests = group, hidden_from_guests or hidden
         self._relay: IndexRelay | None = None
         self._turns = itertools.count(random.randrange(len(PIDS)), PID_STEP)
         self._owner, self._hidden = Path(os.path.realpath(owner)), hidden
@@ -148,7 +154,8 @@ class Sandbox:
         own, readable, protected, private = guest or ({}, map(Path, [sys.base_prefix, sys.prefix]), (), ())
         options = dict.fromkeys(_real(protected), PROTECT)
         options |= dict.fromkeys(_real(readable), READ)  # Python itself may be installed in a hidden directory.
-        options |= dict.fromkeys(_real([*SERVICES, self._owner, *per_user, *self._hidden(), *private]), HIDE)
+        hidden = self._hidden() if guest is None else self._hidden_from_guests()
+        options |= dict.fromkeys(_real([*SERVICES, self._owner, *per_user, *hidden, *private]), HIDE)
         options |= dict.fromkeys(own, REPLACE) | dict.fromkeys(_real(shown), WRITE)
         mounts: dict[Path, str] = {}
         arguments: list[str] = []

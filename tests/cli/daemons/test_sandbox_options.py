@@ -1,14 +1,15 @@
 """Tests for the defaults that keep users' programs away from a daemon's keys."""
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root
-from tasksprint.programs.private import remember
-from tasksprint.programs.sandbox import NoSandbox, Sandbox
+from tasksprint.programs.private import MEETING_PLACE, remember
+from tasksprint.programs.sandbox import NoSandbox, Sandbox, hidden_paths
 
 
 @pytest.mark.parametrize("exists", [True, False])
@@ -86,3 +87,46 @@ def test_daemons_with_different_homes_hide_each_other(tmp_path: Path, monkeypatc
     (tmp_path / "a/client/jobs/one/work").mkdir()
     command = sandboxes[0].around(["grep", "-rh", "data", str(tmp_path)], tmp_path / "a/client/jobs/one/work", {})
     assert subprocess.check_output(command, text=True) == "a/client/jobs/one/data\n"
+
+
+ANNOUNCE = """
+import sys
+from pathlib import Path
+from tasksprint.programs.private import announce
+
+for home in map(Path, sys.argv[1:]):
+    (home / "client").mkdir(parents=True)
+    (home / "secret").write_text("a key")
+    announce(home, [home / "client", home / "secret"], create=True)
+print(flush=True)
+input()
+"""
+
+
+@pytest.mark.integration
+def test_the_homes_of_stopped_daemons_cost_the_owners_programs_nothing(tmp_path, monkeypatch) -> None:
+    def daemons(*names):
+        command = [sys.executable, "-c", ANNOUNCE, *(tmp_path / "homes" / name for name in names)]
+        started = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        started.stdout.readline()
+        return started
+
+    def hidden_homes(sandbox, **environment):
+        paths = map(Path, hidden_paths(sandbox.around(["true"], tmp_path / "client/jobs/one/work", environment)))
+        return {path.relative_to(tmp_path / "homes").parts[0] for path in paths if tmp_path / "homes" in path.parents}
+
+    (tmp_path / "client/jobs/one/work").mkdir(parents=True)
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path / "own"))
+    monkeypatch.setenv(MEETING_PLACE, str(tmp_path))
+    if (usual := confine(None, None, tmp_path / "client", tmp_path / "secret")[0]) is None:
+        pytest.skip("bubblewrap does not work here")
+    strict = confine("bwrap", None, tmp_path / "client", tmp_path / "secret")[0]
+    stopped = [f"stopped{number}" for number in range(20)]
+    daemons(*stopped).communicate(b"\n")
+    with daemons("running") as running:
+        assert hidden_homes(usual) == {"running"}
+        assert hidden_homes(strict) == {"running", *stopped}
+        running.communicate(b"\n")
+    assert hidden_homes(usual) == set()
+    assert {tmp_path / "homes" / name for name in stopped} <= set(usual._hidden_from_guests())
+    strict.close()

@@ -8,6 +8,7 @@ import contextlib
 import logging
 import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -84,11 +85,15 @@ def confine(
         with contextlib.suppress(OSError):  # A running program must not see the keys that are stored there later.
             (own_home / name).mkdir(mode=0o700, exist_ok=True)
 
-    def hidden() -> list[Path]:
+    def of_others(*, are_running: bool) -> list[Path]:
         # Register each time, because the temporary directory may have been cleaned.
         place = private.announce(own_home, private_paths, create=True)
-        others = private.announced(place) if place is not None else []
-        return [*private_paths, *others, *private.of_home(own_home, prefers_whole=prefers_whole)]
+        return private.announced(place, are_running=are_running) if place is not None else []
+
+    def hidden(is_guest: bool) -> list[Path]:
+        paths = [*private_paths, *of_others(are_running=True), *private.of_home(own_home, prefers_whole=prefers_whole)]
+        # There may be very many stopped daemons. Any other program can take over the account, and so read their keys.
+        return paths + of_others(are_running=False) if is_guest or sandbox == BWRAP or run_as is not None else paths
 
     try:
         if run_as is not None:
@@ -109,13 +114,13 @@ def confine(
 
 
 def _sandbox(
-    kind: str | None, folder: Path, hidden: Callable[[], list[Path]], group: Any
+    kind: str | None, folder: Path, hidden: Callable[[bool], list[Path]], group: Any
 ) -> tuple[Sandbox | None, str]:
     """Return the sandbox or None, and its kind. Raises NoSandbox if an explicitly requested kind does not work."""
     if kind == NONE:
         return None, NONE
     try:
-        return Sandbox(folder, hidden, kind or KEYS, group), kind or KEYS
+        return Sandbox(folder, partial(hidden, False), kind or KEYS, group, partial(hidden, True)), kind or KEYS
     except NoSandbox as error:
         if kind is not None:
             raise
