@@ -19,7 +19,7 @@ class ReplacedBackend(TasksprintBackend):
         self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any
     ) -> None:
         super().__init__(nesting_level, inner_max_num_threads, **options)
-        self._placement = placement.current or Placement({})
+        self._placement = placement.current() or Placement({})
         self._keywords = {**self._placement.settings, **options}
 
     def __reduce__(self) -> Any:
@@ -47,7 +47,6 @@ def install() -> None:
     if (loky := parallel.BACKENDS.get("loky")) is parallel.LokyBackend:
 
         def create(*arguments: Any, **options: Any) -> Any:
-            is_replaced = placement.current is not None and placement.current.applies
-            return (ReplacedBackend if is_replaced else loky)(*arguments, **options)
+            return (loky if placement.current() is None else ReplacedBackend)(*arguments, **options)
 
         parallel.BACKENDS["loky"] = create

@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any
 
 from tasksprint.programs.cores import available_cores
@@ -19,6 +20,14 @@ class Placement:
         self.settings, self._process = settings, os.getpid()
         self.is_used = False
         self.kept: dict[str, str] = {}  # The classes that were not replaced, each with the name that prevents it.
+
+    def begin(self) -> None:
+        _entered.set((*(each for each in _entered.get() if each in _open), self))
+        _open.append(self)
+
+    def end(self) -> None:
+        """Blocks of different threads or coroutines may end in any order."""
+        _open.remove(self)
 
     @property
     def applies(self) -> bool:
@@ -42,7 +51,15 @@ class Placement:
                 print(f"tasksprint: {line}", file=sys.stderr)
 
 
-current: Placement | None = None
+_open: list[Placement] = []  # Those of all threads, oldest first.
+_entered = ContextVar[tuple[Placement, ...]]("tasksprint_placements", default=())
+
+
+def current() -> Placement | None:
+    """Return the innermost open block of this thread or coroutine, or else the latest of any other."""
+    found = [each for each in _open.copy() if each.applies]
+    found += [each for each in _entered.get() if each in found]
+    return found[-1] if found else None
 
 
 def _has_guarded_script() -> bool:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.executor.pool.pool import EXECUTOR_SETTINGS
-from tasksprint.executor.replacing import placement, standard_pools
+from tasksprint.executor.replacing import standard_pools
 from tasksprint.executor.replacing.placement import Placement
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.caller_code.guard import refuse_during_import
@@ -23,7 +23,8 @@ def replace_pools(address: str | Cluster | None = None, **settings: Any) -> Iter
     """Run the process pools that any code opens during a `with` block on a cluster.
 
     That covers `ProcessPoolExecutor`, `multiprocessing.Pool`, the pools of a context, and joblib's default backend, in
-    all threads of this process. A pool that is still open at the end of the block stays on the cluster.
+    all threads of this process. A pool that is still open at the end of the block stays on the cluster. If blocks
+    overlap, a pool follows the innermost one of its own thread, or else the latest.
 
     Parameters:
         address: A `Cluster`, the coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the
@@ -42,12 +43,11 @@ def replace_pools(address: str | Cluster | None = None, **settings: Any) -> Iter
         from tasksprint.api.connect import resolve_address
 
         resolve_address(address, settings.get("cluster"), settings.get("secret_file"))
-    outer = placement.current
     place = begin({"address": address, **settings})
     try:
         yield
     finally:
-        placement.current = outer
+        place.end()
     place.report("the block of replace_pools")
 
 
@@ -55,8 +55,9 @@ def begin(settings: Mapping[str, Any]) -> Placement:
     """Replace the pools from now on. `settings` are keywords of `Executor`."""
     standard_pools.install()
     _follow_joblib()
-    placement.current = Placement(settings)
-    return placement.current
+    place = Placement(settings)
+    place.begin()
+    return place
 
 
 @functools.cache

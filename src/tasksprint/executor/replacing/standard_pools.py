@@ -89,8 +89,8 @@ def install() -> None:
 def _intercept(standard: Any, ours: type, exempt: Any, provided: set[str]) -> None:
     @functools.wraps(standard.__init__)  # `inspect.signature` prefers `__new__`.
     def create(cls: type, *_: Any, **__: Any) -> Any:
-        place = placement.current
-        if place is None or not place.applies or issubclass(cls, exempt):
+        place = placement.current()
+        if place is None or issubclass(cls, exempt):
             return super(standard, cls).__new__(cls)
         if name := _private_part(cls, standard, provided):
             place.kept[f"{cls.__module__}.{cls.__qualname__}"] = name
