@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from msgspec import Struct
 
@@ -13,7 +13,7 @@ from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.sender import GlobalsTable
 from tasksprint.executor.failed_calls import ONE_CALL, Items
-from tasksprint.executor.light_future import LightFuture
+from tasksprint.executor.light_future import LightFuture, outcome_of
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.executor.pickling.spool import Spooled
@@ -236,7 +236,12 @@ class Call[T](LightFuture[T]):
             TimeoutError: The call has not ended in time.
         """
         error = super().exception(timeout)
-        if error is not None and not sys._getframe(1).f_globals.get("__name__", "").startswith(_OWN_READERS):
+        if error is None and not self.is_kept:
+            return None
+        reader = sys._getframe(1).f_globals.get("__name__", "")
+        if error is None and reader == "asyncio.futures":  # On 3.14, it waits for ever if `result` then raises.
+            return outcome_of(self)[1]
+        if error is not None and not reader.startswith(_OWN_READERS):
             self.owner.on_read(error)
         return error
 
@@ -325,10 +330,12 @@ def for_asyncio[T](call: Future[T]) -> asyncio.Future[T]:
     def pass_on(_: object) -> None:
         if call.cancelled():
             relay.cancel()
-        elif (error := call.exception()) is not None and relay.set_running_or_notify_cancel():
-            relay.set_exception(without_stop(error, str(call)))
-        elif error is None and relay.set_running_or_notify_cancel():
-            relay.set_result(call.result())
+        elif relay.set_running_or_notify_cancel():
+            value, error = outcome_of(call)
+            if error is None:
+                relay.set_result(cast("T", value))
+            else:
+                relay.set_exception(without_stop(error, str(call)))
 
     relay.add_done_callback(lambda _: relay.cancelled() and call.cancel())
     call.add_done_callback(pass_on)

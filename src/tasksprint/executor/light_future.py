@@ -15,7 +15,28 @@ _lock = threading.RLock()  # Whoever holds it may create a condition, or finish 
 os.register_at_fork(after_in_child=lambda: globals().update(_lock=threading.RLock()))
 
 
-class LightFuture[T](Future[T]):
+class FutureWithReaders[T](Future[T]):
+    """A future whose `result` or `exception` does more than read an attribute, so that nothing may bypass them."""
+
+    def _get_snapshot(self) -> tuple[bool, bool, T | None, BaseException | None]:
+        """Return whether the future is done and cancelled, its result and its exception. From 3.15, asyncio asks."""
+        if not (is_done := self.done()) or self.cancelled():
+            return is_done, is_done, None, None
+        value, error = outcome_of(self)
+        return True, False, value, error
+
+
+def outcome_of[T](future: Future[T]) -> tuple[T | None, BaseException | None]:
+    """Return the result and the exception of a finished future. The latter may be that of fetching the result."""
+    if (error := future.exception()) is not None:
+        return None, error
+    try:
+        return future.result(), None
+    except Exception as fault:
+        return None, fault
+
+
+class LightFuture[T](FutureWithReaders[T]):
     """The methods of `Future`, `wait` and `as_completed` all read `_condition` before the lists that it guards."""
 
     def __init__(self) -> None:

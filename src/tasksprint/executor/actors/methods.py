@@ -4,6 +4,8 @@ from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from typing import Any, NoReturn
 
+from tasksprint.executor.light_future import FutureWithReaders
+
 
 class Method:
     """A method of a handle. Like the handle, it can be passed to other calls."""
@@ -26,7 +28,7 @@ class Method:
         return f"<method {self.__name__} of {self._handle!r}>"
 
 
-class AwaitableFuture(Future[Any]):
+class AwaitableFuture(FutureWithReaders[Any]):
     """The future of a method's call, which a coroutine can await."""
 
     def __await__(self) -> Generator[Any, None, Any]:
