@@ -29,7 +29,11 @@ if TYPE_CHECKING:
 KEPT_BYTES = blobs.SMALL_BYTES + blobs.ALIGNMENT_BYTES
 # The numbers of actors' calls start above this, so that they do not affect the numbers and seeds of ordinary calls.
 FIRST_METHOD = 1 << 48
-_OWN_READERS = tuple(f"tasksprint.executor.{part}" for part in ("map", "pool", "ranges", "resume", "runtime"))
+# The modules that look at an exception without showing it to the user, as `wait` does for FIRST_EXCEPTION.
+_OWN_READERS = (
+    *(f"tasksprint.executor.{part}" for part in ("map", "pool", "ranges", "resume", "runtime")),
+    "concurrent.futures",
+)
 
 
 class CallOwner(Protocol):
@@ -305,7 +309,7 @@ class Call[T](LightFuture[T]):
             state = "cancelled"
         elif not self.done():
             state = "running" if self._seems_running() else "pending"
-        elif (error := self.exception()) is not None:
+        elif (error := self._exception) is not None:  # Its type does not tell the cause, so it stays unread.
             state = f"raised {type(error).__name__}"
         elif self.is_kept and self.end is not None:
             state = f"returned {self.end.size:,} bytes, kept on the cluster"

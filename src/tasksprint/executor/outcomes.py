@@ -15,6 +15,7 @@ from tasksprint.submitter.input_failures import cause_in
 from tasksprint.view.vocabulary import split_failure
 
 RemoteTraceback: Any = _RemoteTraceback  # Typed as Any because the type stub is stricter than the class.
+_OWN_KINDS = ("crash", "error", "timeout", "prerequisite_failed", "prerequisite_killed")
 
 
 class CallFailed(BrokenProcessPool):
@@ -22,6 +23,8 @@ class CallFailed(BrokenProcessPool):
 
     Other calls are not affected.
     """
+
+    is_own = False  # Whether the call or one of its arguments is to blame, and not TaskSprint or a machine.
 
 
 class CallKilled(CancelledError):
@@ -58,6 +61,8 @@ def exception(raised: tuple[bytes, str, str]) -> BaseException:
     except Exception as fault:
         reason = f" ({type(fault).__name__}: {fault})" if pickled else ""
         error = CallFailed(f"the function raised an exception that cannot be rebuilt here{reason}: {what}")
+    if isinstance(error, CallFailed):
+        error.is_own = True
     if type(error) is BrokenProcessPool and vars(error).pop(FAILS_ONE_CALL, False):
         error.__class__ = CallFailed
     if isinstance(error, ModuleNotFoundError) and (error.name or "").startswith("tasksprint."):
@@ -102,6 +107,12 @@ def with_sources(trace: str) -> str:
 def failure(call: Any, error: str) -> Exception:
     """Return the exception for a call whose task failed with `error`, so that it neither returned nor raised."""
     kind, description = split_failure(error := cause_in(error))
+    failed = _failure_of_kind(call, kind, description, error)
+    failed.is_own = kind in _OWN_KINDS
+    return failed
+
+
+def _failure_of_kind(call: Any, kind: str, description: str, error: str) -> CallFailed:
     if kind == "timeout":
         return CallTimeout(f"{call}: {description}")
     if kind == "disk":

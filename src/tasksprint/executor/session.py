@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Any, cast
 
+from tasksprint.basics import refusals
 from tasksprint.basics.once import Once
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.futures import Call, CallRequest, Ticket
@@ -25,7 +26,7 @@ from tasksprint.executor.runtime.departure import Departure
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.limit_warning import watch_limit
 from tasksprint.executor.runtime.named_calls import NamedCalls
-from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.open_calls import Failure, OpenCalls
 from tasksprint.executor.runtime.passed_files import PassedFiles
 from tasksprint.executor.runtime.returned_files import ReturnedFiles
 from tasksprint.executor.runtime.script_directory import ScriptDirectory
@@ -60,7 +61,7 @@ class Session:
 
     def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
         self.thread = SessionThread(backend.new_loop(), self._on_internal_error)
-        self.job = job = ExecutorJob(backend, settings, self.thread)
+        self.job = job = ExecutorJob(backend, settings, self.thread, self._on_unwritable)
         self.open_calls = open_calls = OpenCalls(self, self.thread, self._on_call_end, self._explain)
         self.data = StoredData(job, open_calls)
         self.data.queues = Once(self._new_queues)
@@ -233,8 +234,16 @@ class Session:
         self.queue.on_call_end(call)
 
     def _explain(self, error: BaseException, call: object) -> None:
-        self.files.explain(error, call)
+        if self.files.failures.counts(error) and not getattr(call, "is_method", False):  # That logs it if unread.
+            refusals.marked(error)
+        if not (self.open_calls.broken and getattr(call, "is_internal", False)):  # Its items get their own.
+            self.files.explain(error, call)
         self._departure.on_rejected(error, call)
+
+    def _on_unwritable(self, error: OSError) -> None:
+        """Stop the calls with the exception that their `print` would have raised in a pool."""
+        self.files.failures.add(error, "the script", "%s cannot write what its calls have printed")
+        self._break(f"what the calls have printed cannot be written: {error}", lambda _: error)
 
     def _on_letter(self, client: str, message: Posted) -> None:
         self.residents().post_office.receive(client, message)
@@ -252,7 +261,7 @@ class Session:
         self.job.channels.receivers |= {Pong: residents.post_office.on_heard, DirectReply: residents.replies.receive}
 
     async def _main(self) -> None:
-        reason, self._main_task = "the Executor was closed", asyncio.current_task()
+        reason, self._main_task = "", asyncio.current_task()
         try:
             if (nodes := self.job.nodes) is not None:
                 self.thread.loop.add_reader(nodes.records.fileno(), nodes.handle_records)
@@ -271,7 +280,7 @@ class Session:
             reason = _internal_error(error)
             raise
         finally:
-            self._break(reason)
+            self._break(reason or "the Executor was closed", None if reason else BrokenProcessPool)
 
     async def _serve(self, cluster: OpenBackend) -> None:
         """Open the job, handle the ends of its tasks until `_shut_down` has finished, and close it."""
@@ -405,10 +414,13 @@ class Session:
         _logger.error("internal error in the Executor", exc_info=error)
         self._break(_internal_error(error))
 
-    def _break(self, reason: str) -> None:
-        """Mark the session as broken, and fail everything that waits for it."""
+    def _break(self, reason: str, failure: Failure | None = None) -> None:
+        """Mark the session as broken, and fail everything that waits for it.
+
+        By default, the calls' exceptions must not stay unread, unless the calls continue without the script.
+        """
         self._departure.before_break()
-        self.open_calls.fail_all(reason)
+        self.open_calls.fail_all(reason, failure or (BrokenProcessPool if self._departure.applies else _lost_call))
         self.thread.abandon()
         for waited in (self.job.cluster, self.opened, self.named.loaded):
             if not waited.done():
@@ -443,6 +455,10 @@ def _is_unsent(call: Call[Any]) -> bool:
     if isinstance(target := cast("MethodCall", call).target, ActorChain) and target.adoption.is_pending:
         return True
     return call.request is not None and any(isinstance(each, Call) for each in call.request.inputs.values())
+
+
+def _lost_call(text: str) -> Exception:
+    return refusals.marked(BrokenProcessPool(text))
 
 
 def _internal_error(error: BaseException) -> str:

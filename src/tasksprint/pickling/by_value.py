@@ -23,6 +23,7 @@ from typing import Any
 import cloudpickle
 from cloudpickle import cloudpickle as internals
 
+from tasksprint.basics.refusals import marked
 from tasksprint.pickling import blobs, builtin_sentinels, exceptions, forms, generated, lazy_imports
 from tasksprint.pickling.module_locations import SCRIPT_NAMES
 from tasksprint.stored_names import has_stored_name
@@ -86,7 +87,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
         if is_pipe(kind):  # Its pickle would have only the number of its descriptor.
-            raise TypeError("cannot pickle the end of a pipe, except for a call on the script's local cluster")
+            raise marked(TypeError("cannot pickle the end of a pipe, except for a call on the script's local cluster"))
         if type(kind) is type and kind in self._form.reducers:  # A metaclass can make a class unhashable.
             return self._form.reducers[kind](value)
         if kind is CachedFunction and not is_importable(value):

@@ -2,12 +2,16 @@
 
 import os
 import pickle
+import traceback
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from tasksprint.basics import refusals
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.pickling import blobs, by_value, call_inputs, failed_items, notices, result_files, scripts_paths
+from tasksprint.pickling.exceptions import FAILS_ONE_CALL
 from tasksprint.sdk import File, seeding
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 from tasksprint.sdk.machine_faults import CLIENT_SETTING, advice, is_full, is_out_of_space, is_unfit
@@ -27,6 +31,10 @@ if TYPE_CHECKING:
     from tasksprint.legacy.worker.calls_0_2 import StoredCalls
 
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
+NO_MANAGER = (
+    "The call has a proxy of a multiprocessing Manager, which has stopped or cannot be reached from that machine: "
+    "return the values instead, or let an actor hold them"
+)
 Loaded = tuple[Callable[..., Any], Any, dict[str, Any]]  # A function, and its positional and keyword arguments.
 
 
@@ -39,7 +47,7 @@ class Outcome(NamedTuple):
 
 
 def explained(error: BaseException) -> BaseException:
-    """Return the error, with a helpful message if memory ran out. In a deep recursion, that can be a SystemError."""
+    """Return the error, with a better message if it is obscure. A deep recursion can end in a SystemError."""
     if truncate_recursion(error) and isinstance(error, MemoryError | SystemError):
         text = f"out of memory, more than {RECURSION_FRAMES:,} calls deep: is the recursion infinite?"
         return MemoryError(text).with_traceback(error.__traceback__)
@@ -47,7 +55,18 @@ def explained(error: BaseException) -> BaseException:
         error.args = (
             "out of memory: raise the call's limit with options(memory=...), or use a machine with more memory",
         )
+    if FAILS_ONE_CALL in attributes_of(error) and _is_of_manager(error):
+        error.args = (f"{error}. {NO_MANAGER}",)
     return error
+
+
+def _is_of_manager(error: BaseException) -> bool:
+    """Return whether a call cannot be loaded because a proxy has failed to connect."""
+    causes = [error]
+    while (cause := causes[-1].__cause__) is not None and all(cause is not each for each in causes):
+        causes.append(cause)
+    frames = traceback.walk_tb(causes[-1].__traceback__) if isinstance(causes[-1], OSError | EOFError) else ()
+    return any(frame.f_globals.get("__name__") == "multiprocessing.managers" for frame, _ in frames)
 
 
 class CallRunner:
@@ -183,7 +202,11 @@ class CallRunner:
             value = called(*positional, **named)
             if current.nested is not None:
                 current.nested.complete(value)
-        except BaseException:
+            if (unwritten := self._worker.output.write_error()) is not None:
+                raise unwritten
+        except BaseException as error:
+            if isinstance(error, OSError) and self._worker.output.write_error() is not None:
+                refusals.marked(error)  # A pool's worker would have kept the line in its buffer, and continued.
             if recorder is not None and os.getpid() == self._process:
                 recorder.on_raised((positional, named))
             if directory is not None and os.getpid() == self._process:

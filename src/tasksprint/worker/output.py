@@ -77,6 +77,17 @@ class Output:
             self._announced = relays
             self._work.send(json.dumps({"type": "relays", "wanted": relays}) + "\n")
 
+    def write_error(self) -> OSError | None:
+        """Return the error with which the script's own stream refuses what calls have printed, if it does."""
+        try:
+            if self.local is not None:
+                sys.stdout.flush()
+        except BlockingIOError, ValueError, AttributeError:  # The text stays in the buffer, or the stream is gone.
+            pass
+        except OSError as error:
+            return error
+        return None
+
     def flush(self) -> None:
         for stream in (sys.stdout, sys.stderr):
             try:  # noqa: SIM105  (this runs for each call of a range)

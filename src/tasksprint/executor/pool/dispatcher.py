@@ -32,6 +32,8 @@ class Dispatcher:
     def __init__(self, executor: Executor) -> None:
         self.executor = executor
         submission_of(executor).session.delays_exit = False  # The standard pool stops its calls at exit too.
+        self._failures = submission_of(executor).session.files.failures
+        self._failures.counts_crashes = True
         self.is_terminated = False
         self._is_closed = False
         self._process = os.getpid()
@@ -63,9 +65,15 @@ class Dispatcher:
         """Record that all calls of `work` have ended, and run `complete` in the thread for callbacks."""
         self._finished.put((work, complete))
 
-    def on_callback(self, error: BaseException) -> None:
-        """Note that a callback of the user gets an exception."""
-        submission_of(self.executor).session.on_read(error)
+    def on_read(self, error: BaseException) -> None:
+        """Note that the user's code gets an exception."""
+        self._failures.on_read(error)
+
+    def on_unsent(self, error: BaseException, name: str) -> None:
+        """Note that an Executor would have raised an exception on submission, which only a result holds here."""
+        if submission_of(self.executor).session.open_calls.broken and not self.is_terminated:
+            self._failures.forget(error)  # Being raised for the Pool does not count as being read.
+            self._failures.add(error, f"a call of {name}")
 
     def on_exit(self, error: BaseException | None) -> None:
         """Note how the Pool's `with` block has ended."""
@@ -73,7 +81,7 @@ class Dispatcher:
 
     def check_failures(self) -> None:
         """Raise the exception of a call that the standard pool would have run, unless the script has seen one."""
-        submission_of(self.executor).session.files.failures.check()
+        self._failures.check()
 
     def close(self) -> None:
         """Shut the Executor down once all work has finished. This does not block."""

@@ -5,6 +5,7 @@ import multiprocessing.pool
 from pickle import PicklingError
 from typing import Any
 
+from tasksprint.basics import refusals
 from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.executor.outcomes import CallKilled, RemoteTraceback
 from tasksprint.pickling.exceptions import set_cause
@@ -25,7 +26,7 @@ def converted(error: BaseException, name: str) -> BaseException:
         return unsent
     # The function or an argument could not be pickled. The standard pool raises the pickler's own exception.
     original = error.__cause__
-    if not isinstance(original, Exception):
+    if not isinstance(original, Exception) or refusals.is_marked(original):  # It would have had none.
         return error
     if str(error) not in getattr(original, "__notes__", ()):
         original.add_note(str(error))

@@ -128,11 +128,15 @@ class ResultIterator[T](Iterator[T]):
             raise StopIteration
         if not self._calls:
             error, self._input_error = self._input_error, None
-            raise StopIteration if error is None else error
+            if error is None:
+                raise StopIteration
+            self._dispatcher.on_read(error)
+            raise error
         call = self._calls.popleft()
         self._ended.remove(call)
         if (error := call.exception()) is not None:
             self._has_failed_chunk = self._are_chunks
+            self._dispatcher.on_read(error)
             raise without_stop(errors.converted(error, name := self._function.__qualname__), name)
         self._values.extend(call.result() if self._are_chunks else [call.result()])
         return self._values.popleft()
@@ -159,6 +163,8 @@ class ResultIterator[T](Iterator[T]):
             self._end_input(None)
 
     def _end_input(self, error: BaseException | None) -> None:
+        if error is not None:
+            self._dispatcher.on_unsent(error, self._function.__qualname__)
         with self._changed:
             if not self._dispatcher.is_terminated:
                 self._is_reading, self._input_error = False, error

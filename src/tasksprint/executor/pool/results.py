@@ -79,6 +79,7 @@ class AsyncResult[T]:
         if not self._is_ready:
             raise errors.not_ready(self._name, timeout, is_terminated=self._dispatcher.is_terminated)
         if self._error is not None:
+            self._dispatcher.on_read(self._error)
             raise self._error
         value: T = self._value
         return value
@@ -100,7 +101,7 @@ class AsyncResult[T]:
             if self._error is None and callback is not None:
                 callback(self._value)
             elif self._error is not None and error_callback is not None:
-                self._dispatcher.on_callback(self._error)
+                self._dispatcher.on_read(self._error)
                 error_callback(self._error)
         finally:
             self._set_ready()
@@ -147,6 +148,7 @@ class ApplyResult[T](Killable[T]):
         try:
             future = self._dispatcher.executor.submit(function, *args, **kwds)
         except Exception as error:
+            self._dispatcher.on_unsent(error, self._name)
             self._finish(None, error)
         except BaseException:
             self._dispatcher.finish(self)
@@ -182,6 +184,7 @@ class MapResult[T](Killable[list[T]]):
             for each in arguments:
                 self._calls.append(submitter.submit((each,)))
         except Exception as error:
+            self._dispatcher.on_unsent(error, self._name)
             self._count(len(self._calls), error)
         except BaseException:
             self._kill()

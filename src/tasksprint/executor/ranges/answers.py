@@ -49,7 +49,7 @@ class Answers:
                 self._resolve(item, value, error, data)
             else:
                 if error is not None:
-                    self._files.explain(error, item)
+                    self._open.explain(error, item)
                 item.end(value, error, 0 if error is None else task_number(item.number))
                 ended.append(item)
         self.announce(ended)

@@ -13,7 +13,6 @@ import itertools
 from collections import deque
 from collections.abc import Iterable, Sequence
 from concurrent.futures import CancelledError
-from concurrent.futures.process import BrokenProcessPool
 from typing import Any
 
 from tasksprint.executor.futures import Call
@@ -390,7 +389,8 @@ class CallQueue:
         for emptied in (self._queue, self._singles, self._incoming):
             emptied.clear()
         for item in items:
-            item.end(None, BrokenProcessPool(f"{item} has no outcome: {reason}"))
+            self._open.explain(error := self._open.failure(f"{item} has no outcome: {reason}"), item)
+            item.end(None, error)
         self._answers.announce(items)
 
 

@@ -10,6 +10,7 @@ from itertools import groupby
 
 from tasksprint.executor.caller_code.imported_code import file_of
 from tasksprint.executor.runtime.backends import NODE, Backend, OpenBackend
+from tasksprint.executor.runtime.output_display import OnUnwritable, OutputDisplay
 from tasksprint.executor.runtime.output_relay import OutputRelay
 from tasksprint.executor.runtime.package_warnings import LeftOutWarnings
 from tasksprint.executor.runtime.restart_warnings import RestartWarnings
@@ -35,8 +36,11 @@ class ExecutorJob:
 
     on_news: Callable[[str, list[Entry]], None]  # It gets what a client says of its ranges.
 
-    def __init__(self, backend: Backend, settings: ExecutorSettings, thread: SessionThread) -> None:
+    def __init__(
+        self, backend: Backend, settings: ExecutorSettings, thread: SessionThread, on_unwritable: OnUnwritable
+    ) -> None:
         self.backend, self.settings, self.thread = backend, settings, thread
+        self._display = OutputDisplay(on_unwritable)
         self.nodes = backend.nodes
         self.is_local = self.nodes is not None
         self.is_own = backend.variables is not None  # Whether the cluster is a `Cluster` that the script has started.
@@ -77,14 +81,14 @@ class ExecutorJob:
         self.channels = ClientChannels(self.thread, self.clients, cluster.connection.identity, self.calls.job_id)
         self.channels.receivers = {Pushed: self._on_pushed}
         self.channels.is_busy = lambda: bool(self._handlers)
-        self._output = OutputRelay(self.thread, self.channels, self._on_task_end)
+        self._output = OutputRelay(self.thread, self.channels, self._display, self._on_task_end)
 
     def _on_pushed(self, client: str, chunk: Pushed) -> None:
         for is_news, entries in groupby(chunk.entries, lambda entry: entry.kind == NEWS):
             if is_news:
                 self.on_news(client, list(entries))
             else:
-                self._output.display.show(list(entries))
+                self._display.show(list(entries))
 
     async def close(self) -> None:
         try:

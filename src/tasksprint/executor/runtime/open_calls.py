@@ -6,17 +6,20 @@ from concurrent.futures import BrokenExecutor, InvalidStateError
 from concurrent.futures.process import BrokenProcessPool
 from typing import Any
 
+from tasksprint.basics import refusals
 from tasksprint.executor.call_counter import CallCounter
 from tasksprint.executor.failed_calls import Items
 from tasksprint.executor.futures import Call, CallOwner
 from tasksprint.executor.runtime.thread import SessionThread
+
+Failure = Callable[[str], Exception]
 
 
 class OpenCalls:
     """Admits calls, and gives each exactly one outcome.
 
     `on_removed` is called for each admitted call that ends, including internal ones, until the session is broken.
-    `explain` may add a note to a call's exception.
+    `explain` must get the exception of each call or item before the user does.
     """
 
     def __init__(
@@ -26,12 +29,13 @@ class OpenCalls:
         on_removed: Callable[[Call[Any]], None],
         explain: Callable[[BaseException, object], None],
     ) -> None:
-        self.owner, self._thread, self._on_removed, self._explain = owner, thread, on_removed, explain
+        self.owner, self._thread, self._on_removed, self.explain = owner, thread, on_removed, explain
         self.counter = CallCounter()
         self.on_unsent: Callable[[BaseException, Call[Any]], None] = lambda error, call: None  # For `failed`.
         # Changed under the lock:
         self.is_closing = False
         self.broken = ""  # The reason why the session cannot run calls any more, or "".
+        self.failure: Failure = BrokenProcessPool  # What makes the exceptions of its calls from then on.
         self.numbers = itertools.count(1)
         self.calls: dict[Call[Any], Callable[[Any], None] | None] = {}  # Each call with its `on_end`, oldest first.
 
@@ -43,7 +47,7 @@ class OpenCalls:
         if self.is_closing and not self._thread.is_current:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if self.broken:
-            raise BrokenProcessPool(self.broken)
+            raise self.failure(self.broken)
         if self._thread.is_forked:
             raise BrokenExecutor("an Executor belongs to the process that created it: create a new one after a fork")
 
@@ -61,6 +65,8 @@ class OpenCalls:
         """Return a future that has already failed with `error`, for a call that cannot be submitted."""
         call: Call[Any] = Call(self.owner, 0, name, None)
         self.on_unsent(error, call)
+        if error.__cause__ is not None and refusals.is_marked(error.__cause__):
+            self.explain(refusals.marked(error), f"a call of {name}")
         with self._thread.lock:
             tally = self.counter.tally(name)
             tally.submitted += 1
@@ -75,7 +81,7 @@ class OpenCalls:
         self._finish(call, call.set_result, value)
 
     def reject(self, call: Call[Any], error: BaseException) -> None:
-        self._explain(error, call)
+        self.explain(error, call)
         self._count(call, error)
         self._finish(call, call.set_exception, error)
 
@@ -102,7 +108,7 @@ class OpenCalls:
         call.request = None  # This allows the call's input data to be released.
         if call.withdrawn:
             call.set_cancelled()
-        elif not call.done():  # The error about a second outcome would show the first, which then counts as read.
+        elif not call.done():
             try:  # noqa: SIM105  (this runs for each call)
                 set_outcome(outcome)
             except InvalidStateError:
@@ -130,12 +136,13 @@ class OpenCalls:
                 if not counter.is_busy and all(each.is_range for each in self.calls):
                     counter.waits.on_idle()
 
-    def fail_all(self, reason: str) -> None:
+    def fail_all(self, reason: str, failure: Failure = BrokenProcessPool) -> None:
         """Refuse further calls, and fail the unresolved ones."""
         with self._thread.lock:
-            self.broken = self.broken or reason
+            if not self.broken:
+                self.failure, self.broken = failure, reason
             calls, self.calls = self.calls, {}
             for call in calls:
                 call.begun = True
         for call in calls:
-            self.reject(call, BrokenProcessPool(f"{call} has no outcome: {reason}"))
+            self.reject(call, self.failure(f"{call} has no outcome: {reason}"))

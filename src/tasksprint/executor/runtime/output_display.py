@@ -1,18 +1,30 @@
-"""Writes the output of calls to the script's standard streams, and gives their log records to its handlers."""
+"""Writes the output of calls to the script's standard streams, and gives their log records to its handlers.
+
+If standard output fails, the calls must stop, as they would at their next `print` in a pool. Most of what goes to
+standard error comes from warnings and progress bars, which ignore a failure, so that only changes the exit status.
+"""
 
 import contextlib
+import io
+import select
 import sys
 from collections import Counter
+from collections.abc import Callable
 from itertools import groupby
 from typing import Any
 
 from tasksprint.executor.runtime.log_records import RecordHandlers
+from tasksprint.executor.runtime.unread_failures import UnreadFailures
 from tasksprint.wire.call_output import RECORD, STDERR, STDOUT, Entry
+
+OnUnwritable = Callable[[OSError], None]
 
 
 class OutputDisplay:
-    def __init__(self) -> None:
-        self._handlers = RecordHandlers()
+    def __init__(self, on_unwritable: OnUnwritable) -> None:
+        """`on_unwritable` gets the first error of standard output."""
+        self._handlers, self._on_unwritable = RecordHandlers(), on_unwritable
+        self._failed: set[int] = set()  # The kinds whose streams have failed.
         self._names: dict[int, object] = {}  # What precedes the lines of each task with `prints=True`.
         self._unfinished: dict[tuple[int, int], bytes] = {}  # The last line of each of their streams.
         # For each task with replicas, how much has been seen of each attempt and kind. The attempt None is what has
@@ -38,7 +50,15 @@ class OutputDisplay:
                 for each in parts:
                     self._handlers.handle(each)
             elif parts:
-                write(sys.stdout if kind == STDOUT else sys.stderr, b"".join(parts))
+                self._write(kind, b"".join(parts))
+
+    def _write(self, kind: int, data: bytes) -> None:
+        try:
+            write(sys.stdout if kind == STDOUT else sys.stderr, data)
+        except OSError as error:
+            if kind not in self._failed:
+                self._failed.add(kind)
+                (self._on_unwritable if kind == STDOUT else _fail_at_exit)(error.with_traceback(None))
 
     def _to_show(self, entry: Entry) -> tuple[int, bytes]:
         data = self._unseen(entry) if entry.task in self._seen and entry.attempt >= 0 else entry.data
@@ -59,14 +79,29 @@ class OutputDisplay:
         return b"" if entry.kind == RECORD and known else entry.data[known:]
 
 
+def _fail_at_exit(error: OSError) -> None:
+    UnreadFailures().add(error, "the script", "%s cannot write what its calls have printed to standard error")
+
+
 def write(stream: Any, data: bytes) -> None:
     """Write to one of the script's streams, which may be closed, missing, or take only text, as in a notebook."""
-    with contextlib.suppress(OSError, ValueError, AttributeError):
+    with contextlib.suppress(ValueError, AttributeError):
         if (buffer := getattr(stream, "buffer", None)) is None:
             stream.write(data.decode(errors="backslashreplace"))
         else:
+            _flush(stream)
+            # What a failed write left in the buffer would fail again in the script's own code, or at its exit.
+            file, rest = buffer.raw if type(buffer) is io.BufferedWriter else buffer, memoryview(data)
+            while rest:  # A raw file may take only a part.
+                rest = rest[file.write(rest) or 0 :]
+        _flush(stream)
+
+
+def _flush(stream: Any) -> None:
+    while True:
+        try:
             stream.flush()
-            rest = memoryview(data)
-            while rest:  # With `python -u`, the buffer is a raw file, which may take only a part.
-                rest = rest[buffer.write(rest) or 0 :]
-        stream.flush()
+        except BlockingIOError:  # Another program has made the terminal or the pipe non-blocking.
+            select.select([], [stream], [])
+        else:
+            return

@@ -34,9 +34,11 @@ class _Held(NamedTuple):
 class OutputRelay:
     """It belongs to the session's thread."""
 
-    def __init__(self, thread: SessionThread, channels: ClientChannels, on_end: Callable[[End], None]) -> None:
+    def __init__(
+        self, thread: SessionThread, channels: ClientChannels, display: OutputDisplay, on_end: Callable[[End], None]
+    ) -> None:
         """`on_end` gets the ends that are passed to `deliver`."""
-        self._thread, self._channels, self.display, self._on_end = thread, channels, OutputDisplay(), on_end
+        self._thread, self._channels, self.display, self._on_end = thread, channels, display, on_end
         # The running tasks whose output goes through a client, and whether their ends will say if there is any.
         self._running: dict[int, bool] = {}
         self._held: deque[_Held] = deque()

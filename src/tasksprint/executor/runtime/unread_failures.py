@@ -2,9 +2,14 @@
 
 Many scripts never read their futures, and would succeed without having done their work. So unless the script has seen
 one of these exceptions, shutdown raises the first, or else the end of the script reports it.
+
+Only what a call has done itself is left out, as in `ProcessPoolExecutor`: it has raised, crashed or run out of time, or
+no pool could have pickled it. The standard `Pool` never finishes after a crash, so for a Pool that counts too.
 """
 
 import os
+
+from tasksprint.executor.outcomes import CallFailed
 
 KEPT = 100
 NOTE = "%s has failed, and the script has not read its future"
@@ -17,8 +22,12 @@ class UnreadFailures:
     """Those of one Executor. Any thread may use it."""
 
     def __init__(self) -> None:
-        self.is_seen = False
+        self.is_seen = self.counts_crashes = False
         self._failures: list[tuple[BaseException, str, object]] = []  # Each with its note and its first traceback.
+
+    def counts(self, error: BaseException) -> bool:
+        """Return whether an exception that no worker has marked as a refusal is such a failure."""
+        return isinstance(error, CallFailed) and (self.counts_crashes or not error.is_own)
 
     def add(self, error: BaseException, call: object, note: str = NOTE) -> None:
         """`note` is shown below the exception, with the call in place of its `%s`."""
