@@ -27,7 +27,7 @@ from tasksprint.sdk.files import File
 from tasksprint.trees.scope import is_below_any
 from tasksprint.worker import report_values
 from tasksprint.worker.caller_code.main import ResultPickler
-from tasksprint.worker.current_call import current
+from tasksprint.worker.current_call import Puts, current
 from tasksprint.worker.directory import ScriptDirectory
 
 if TYPE_CHECKING:
@@ -105,6 +105,7 @@ class _Saved(NamedTuple):
     generators: Mapping[str, Any] = {}  # The states of the global random generators that the call has drawn from.
     range_item: int = 0  # In a range, the seed of the item.
     uses: bytes | None = None  # With `resume=`, what the call has used until then.
+    puts: Sequence[tuple[int, int, int]] = ()  # The spans of the items that it has put into the script's queues.
 
 
 class _Section:
@@ -196,10 +197,13 @@ class RunningCall:
         with unobserved():
             files = None if self.files is None else self.files.for_checkpoint()
             uses = None if current.recorder is None else current.recorder.so_far()
+        puts = [] if current.puts is None else [list(map(tuple, current.puts.spans()))]
+        if current.flush_queues is not None:  # No later run puts these items again.
+            current.flush_queues()
         saved = (
             state, self._item, current.nested_count, self.report_count, list(self._last_reports),
             *((None, b"") if files is None else (pickle.PickleBuffer(files), blobs.checksum(files, []))),
-            self._section.number, self._section.sites, seeding.drawn_states(), self._range_item, uses,
+            self._section.number, self._section.sites, seeding.drawn_states(), self._range_item, uses, *puts,
         )  # fmt: skip
         try:
             pickled, buffers = by_value.dumps(saved, ResultPickler)
@@ -242,6 +246,9 @@ class RunningCall:
                 self._work.log("the checkpoint has files of another machine, so the call starts from the beginning")
                 return default
             seeding.continue_from(saved.generators)
+            if saved.puts:
+                current.puts = current.puts or Puts()
+                current.puts.continue_from(saved.puts)
         if current.recorder is not None:
             current.recorder.continue_from(saved.uses)
         self._restored_place, self._has_resumed = place, True

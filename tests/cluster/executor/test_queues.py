@@ -4,14 +4,19 @@ import logging
 import logging.handlers
 import multiprocessing
 import os
+import pickle
 import subprocess
 import sys
-from queue import Empty
+import threading
+from contextlib import ExitStack
+from functools import partial
+from queue import Empty, Full
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
-from tests.waiting import TIMEOUT_S
+from tests.waiting import TIMEOUT_S, wait_until
 
+import tasksprint
 from tasksprint import Executor, Pool, replace_pools
 
 
@@ -117,6 +122,74 @@ def test_a_call_that_runs_again_after_a_machines_fault_repeats_no_item(cluster):
     with cluster.executor(initializer=keep, initargs=(queue,), files=[]) as ex:
         ex.submit(count_and_lose_machine, str(cluster.shared / "marker")).result(TIMEOUT_S)
     assert [each for each in drained(queue) if each != "ready"] == [("a", 0), ("a", 1), ("b", 0)]
+
+
+def adopt(given):
+    global queue
+    queue = given
+
+
+def overfill(given=None):
+    target, outcomes = given or queue, []
+    target.put("first")
+    for put in (target.put_nowait, *(partial(target.put, **each) for each in ({"block": False}, {"timeout": 0.05}))):
+        for item in ("second", "third"):
+            try:
+                outcomes.append(put(item))
+            except Full:
+                outcomes.append("full")
+    return outcomes
+
+
+@pytest.mark.parametrize("where", ["cluster", "local"])
+@pytest.mark.parametrize("kind", ["Queue", "JoinableQueue", "Manager"])
+def test_a_put_that_must_not_wait_raises_full(cluster, kind, where):
+    context = multiprocessing.get_context("spawn")
+    with ExitStack() as stack:
+        queue = (stack.enter_context(context.Manager()).Queue if kind == "Manager" else getattr(context, kind))(2)
+        expected = overfill(queue), queue.get(), queue.get()
+        make = cluster.executor if where == "cluster" else partial(Executor, 1)
+        ex = stack.enter_context(make(initializer=adopt, initargs=(queue,)))
+        assert (ex.submit(overfill).result(TIMEOUT_S), queue.get(), queue.get()) == expected
+        assert queue.empty() and expected[0].count("full") == 5
+
+
+def put_after_another_thread():
+    (thread := threading.Thread(target=count, args=("thread", 2))).start()
+    thread.join()
+    try:
+        while True:
+            queue.put_nowait("own")
+    except Full:
+        tasksprint.report(is_full=True)
+    queue.put("last", timeout=TIMEOUT_S)
+
+
+def test_a_put_waits_for_room_only_as_long_as_it_has_asked(cluster):
+    queue = multiprocessing.get_context("spawn").Queue(1)
+    with cluster.executor(initializer=adopt, initargs=(queue,)) as ex:
+        future = ex.submit(put_after_another_thread)
+        wait_until(lambda: future.reported)
+        found = [queue.get(timeout=TIMEOUT_S) for _ in range(3)]
+        found += [queue.get(timeout=TIMEOUT_S)] if "own" in found else []
+        future.result(TIMEOUT_S)
+    assert set(found) - {"own"} == {("thread", 0), ("thread", 1), "last"}
+
+
+def test_a_connected_script_of_0_8_gets_the_letter_that_it_knows(cluster, monkeypatch):
+    from tasksprint.executor.runtime.queues import LentQueues
+    from tasksprint.worker.queues import ScriptsQueue
+
+    def receive(self, letter, answer):
+        letters.extend(pickle.loads(letter.arguments))
+        answer(b"done")
+
+    letters = []
+    monkeypatch.setattr(LentQueues, "receive", receive)
+    with cluster.executor() as ex:
+        ex._session.data.queues()
+        ex.submit(lambda: [ScriptsQueue("key", False).put_nowait(each) for each in "ab"]).result(TIMEOUT_S)
+    assert [(key, position) for key, _, position, _ in letters] == [("key", 0), ("key", 1)]
 
 
 def take():

@@ -9,14 +9,19 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from multiprocessing.synchronize import SEM_VALUE_MAX
+from queue import Full
 from typing import Any
 
+from xxhash import xxh3_64_intdigest
+
+from tasksprint.executor.runtime.delivered_items import DeliveredItems
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.pickling import blobs
+from tasksprint.worker.current_call import Sender
 from tasksprint.worker.letters.sending import Letter
-from tasksprint.worker.queues import Item, ScriptsQueue, Sender
+from tasksprint.worker.queues import DONE, FULL, Item, ScriptsQueue
 
-SENDERS_KEPT = 100_000  # The number of calls for which it is remembered how many items they have put.
 PAUSE_S = 0.0002
 UNREAD_S = 1.0  # The end of the script does not wait for a queue from which nothing is read for this long.
 _logger = logging.getLogger("tasksprint")
@@ -29,7 +34,8 @@ class LentQueues:
         self._keys: dict[object, str] = {}
         self._queues: dict[str, Any] = {}
         # The session's thread:
-        self._counts: dict[Sender, int] = {}
+        self._delivered = DeliveredItems()
+        self._putting: dict[Sender, threading.Thread] = {}  # The latest thread that still has items of each call.
 
     def reduce(self, queue: Any) -> Any:
         """Return the reduction of a queue, or of a manager's proxy for one. Any thread may call this."""
@@ -40,42 +46,70 @@ class LentQueues:
                 self._queues[key] = queue
                 if hasattr(queue, "_buffer"):
                     _buffered.append(queue)
-            return ScriptsQueue, (self._keys[identity], self._is_named)
+            # A proxy does not show the size of its queue, and a `SimpleQueue` has none.
+            may_be_full = hasattr(queue, "_token") or getattr(queue, "_maxsize", SEM_VALUE_MAX) < SEM_VALUE_MAX
+            return ScriptsQueue, (self._keys[identity], self._is_named, may_be_full)
 
     def receive(self, letter: Letter, answer: Callable[[bytes], None]) -> None:
         """Put the items that are new, in a thread because a queue may be full, and then answer."""
-        items: list[Item] = pickle.loads(letter.arguments)
-        new = [(self._queues.get(key), blob) for key, sender, position, blob in items if self._is_new(sender, position)]
+        items = [Item(*each) for each in pickle.loads(letter.arguments)]
+        items = [each for each in items if each.key in self._queues]  # The others are for an earlier script.
+        new = [each for each in items if self._admit(each)]
+        # A repeated item may still be waiting for room, and the later items and the result must not overtake it.
+        senders = {each.sender for each in items if any(each.sender) and each.timeout_s is None}
+        earlier = [self._putting[each] for each in senders if each in self._putting]
 
         def deliver() -> None:
-            _put_all([each for each in new if each[0] is not None])  # The others were for an earlier script.
-            self._thread.post(answer, b"done")
+            for each in earlier:
+                each.join()
+            self._thread.post(finish, _put_all([(self._queues[each.key], each) for each in new]))
 
-        threading.Thread(target=deliver, name="tasksprint-queue", daemon=True).start()
+        def finish(has_room: bool) -> None:
+            for item in new:
+                if item.timeout_s is not None and has_room and any(item.sender):
+                    self._delivered.add(item.sender, item.spans, _digest(item))
+            for sender in senders:
+                if self._putting.get(sender) is thread:
+                    del self._putting[sender]
+            answer(DONE if has_room else FULL)
 
-    def _is_new(self, sender: Sender, position: int) -> bool:
-        if not any(sender):
+        thread = threading.Thread(target=deliver, name="tasksprint-queue", daemon=True)
+        self._putting |= dict.fromkeys(senders, thread)
+        thread.start()
+
+    def _admit(self, item: Item) -> bool:
+        """Return whether an item is new. One that may find the queue full is not recorded until it has been put."""
+        if not any(item.sender):
             return True
-        if position < self._counts.get(sender, 0):
-            return False
-        self._counts[sender] = position + 1
-        if len(self._counts) > 2 * SENDERS_KEPT:
-            self._counts = dict([*self._counts.items()][-SENDERS_KEPT:])
-        return True
+        known = item.sender, item.spans, _digest(item)
+        if (is_repeated := self._delivered.is_repeated(*known)) or item.timeout_s is None:
+            self._delivered.add(*known)
+        return not is_repeated
 
 
-def _put_all(items: list[tuple[Any, bytes]]) -> None:
-    for queue, blob in items:
+def _digest(item: Item) -> int:
+    """Equal pickles count as equal items. A looser comparison could take a new item for a repeated one."""
+    return xxh3_64_intdigest(item.blob, int(item.key, 16))
+
+
+def _put_all(items: list[tuple[Any, Item]]) -> bool:
+    """Return False if an item has found no room in time. Such an item is alone in its letter."""
+    for queue, item in items:
         try:
-            value = blobs.loads(memoryview(bytearray(blob)))[1]
+            value = blobs.loads(memoryview(bytearray(item.blob)))[1]
         except Exception:
             _logger.exception("an item that a call has put into a queue cannot be loaded")
             continue
-        with suppress(ValueError, OSError, EOFError):  # The script has closed the queue, or stopped its manager.
-            queue.put(value)
+        try:
+            queue.put(value, *(() if item.timeout_s is None else (item.timeout_s > 0, item.timeout_s)))
+        except Full:
+            return False
+        except ValueError, OSError, EOFError:  # The script has closed the queue, or stopped its manager.
+            pass
     for queue in {id(each): each for each, _ in items if hasattr(each, "_buffer")}.values():
         with suppress(ValueError, OSError):
             _await_feeder(queue)
+    return True
 
 
 def _await_feeder(queue: Any) -> None:
