@@ -31,10 +31,8 @@ if TYPE_CHECKING:
     from tasksprint.legacy.worker.calls_0_2 import StoredCalls
 
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
-NO_MANAGER = (
-    "The call has a proxy of a multiprocessing Manager, which has stopped or cannot be reached from that machine: "
-    "return the values instead, or let an actor hold them"
-)
+NO_MANAGER = "The call has a proxy of a multiprocessing Manager, which has stopped or cannot be reached from there"
+WITHOUT_MANAGER = "return the values instead of storing them in a Manager, or let an actor hold them"
 Loaded = tuple[Callable[..., Any], Any, dict[str, Any]]  # A function, and its positional and keyword arguments.
 
 
@@ -57,6 +55,7 @@ def explained(error: BaseException) -> BaseException:
         )
     if FAILS_ONE_CALL in attributes_of(error) and _is_of_manager(error):
         error.args = (f"{error}. {NO_MANAGER}",)
+        error.add_note(WITHOUT_MANAGER)
     return error
 
 

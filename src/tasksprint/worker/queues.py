@@ -27,7 +27,8 @@ ONLY_PUT = (
     "a call on another machine can only put items into the script's multiprocessing queue, and cannot use {}(): "
     "read the queue in a thread of the script, pass the items as arguments, or let an actor hold them"
 )
-DONE, FULL = b"done", b"full"  # The answers to a letter.
+# The answers to a letter. The last says that its only item is in a queue that can never be full.
+DONE, FULL, UNBOUNDED = b"done", b"full", b"unbounded"
 
 
 class Item(NamedTuple):
@@ -49,8 +50,8 @@ class ScriptsQueue:
         self._key, self._outlives_script, self._may_be_full = key, outlives_script, may_be_full
 
     def put(self, obj: Any, block: bool = True, timeout: float | None = None) -> None:
-        limit_s = timeout if block else 0.0
-        limit_s = None if limit_s is None or not self._may_be_full else min(max(limit_s, 0.0), threading.TIMEOUT_MAX)
+        limit_s, may_be_full = timeout if block else 0.0, self._may_be_full and self._key not in _feeder.unbounded
+        limit_s = min(max(limit_s, 0.0), threading.TIMEOUT_MAX) if may_be_full and limit_s is not None else None
         pickled = by_value.dumps(obj, partial(ResultPickler, outlives_caller=self._outlives_script))
         item = Item(self._key, (0, 0), 0, b"".join(blobs.file_parts(blobs.VALUE, *pickled)), (), limit_s)
         _feeder.add(item, self._outlives_script, fields=4 if self._may_be_full is None else len(item))
@@ -81,6 +82,7 @@ class _Feeder:
     """Sends the items of one process, in order."""
 
     def __init__(self) -> None:
+        self.unbounded: set[str] = set()  # The keys of the queues that have given that answer.
         self._changed = threading.Condition()
         self._waiting: list[tuple[Any, ...]] = []
         self._own = threading.local()  # Its `added` is that of the feeder after the thread's latest item.
@@ -145,6 +147,8 @@ class _Feeder:
         answer = sending.ask_if_present(work.job_folder, sending.PUT, letter, self._patience_s, announce)
         if answer == FULL:
             raise Full
+        if answer == UNBOUNDED:
+            self.unbounded.add(items[0][0])
         if answer is None:
             if self._patience_s == math.inf:
                 raise sending.no_script()

@@ -154,6 +154,19 @@ def test_a_put_that_must_not_wait_raises_full(cluster, kind, where):
         assert queue.empty() and expected[0].count("full") == 5
 
 
+def test_only_the_first_put_into_a_managers_unbounded_queue_waits(cluster):
+    def put(queue):
+        from tasksprint.worker.queues import _feeder
+
+        for number in range(100):
+            queue.put_nowait(number)
+        return queue._key in _feeder.unbounded
+
+    with multiprocessing.get_context("spawn").Manager() as manager, cluster.executor() as ex:
+        assert ex.submit(put, queue := manager.Queue()).result(TIMEOUT_S)
+        assert drained(queue) == list(range(100))
+
+
 def put_after_another_thread():
     (thread := threading.Thread(target=count, args=("thread", 2))).start()
     thread.join()

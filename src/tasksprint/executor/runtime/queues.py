@@ -9,8 +9,8 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from multiprocessing.synchronize import SEM_VALUE_MAX
-from queue import Full
+from multiprocessing.synchronize import SEM_VALUE_MAX  # type: ignore[attr-defined]
+from queue import Full, Queue
 from typing import Any
 
 from xxhash import xxh3_64_intdigest
@@ -20,7 +20,7 @@ from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.pickling import blobs
 from tasksprint.worker.current_call import Sender
 from tasksprint.worker.letters.sending import Letter
-from tasksprint.worker.queues import DONE, FULL, Item, ScriptsQueue
+from tasksprint.worker.queues import DONE, FULL, UNBOUNDED, Item, ScriptsQueue
 
 PAUSE_S = 0.0002
 UNREAD_S = 1.0  # The end of the script does not wait for a queue from which nothing is read for this long.
@@ -64,14 +64,14 @@ class LentQueues:
                 each.join()
             self._thread.post(finish, _put_all([(self._queues[each.key], each) for each in new]))
 
-        def finish(has_room: bool) -> None:
+        def finish(outcome: bytes) -> None:
             for item in new:
-                if item.timeout_s is not None and has_room and any(item.sender):
+                if item.timeout_s is not None and outcome != FULL and any(item.sender):
                     self._delivered.add(item.sender, item.spans, _digest(item))
             for sender in senders:
                 if self._putting.get(sender) is thread:
                     del self._putting[sender]
-            answer(DONE if has_room else FULL)
+            answer(outcome)
 
         thread = threading.Thread(target=deliver, name="tasksprint-queue", daemon=True)
         self._putting |= dict.fromkeys(senders, thread)
@@ -92,24 +92,36 @@ def _digest(item: Item) -> int:
     return xxh3_64_intdigest(item.blob, int(item.key, 16))
 
 
-def _put_all(items: list[tuple[Any, Item]]) -> bool:
-    """Return False if an item has found no room in time. Such an item is alone in its letter."""
+def _put_all(items: list[tuple[Any, Item]]) -> bytes:
+    """Return the answer to a letter. An item with a timeout is alone in its letter."""
+    outcome = DONE
     for queue, item in items:
         try:
             value = blobs.loads(memoryview(bytearray(item.blob)))[1]
         except Exception:
             _logger.exception("an item that a call has put into a queue cannot be loaded")
             continue
-        try:
-            queue.put(value, *(() if item.timeout_s is None else (item.timeout_s > 0, item.timeout_s)))
-        except Full:
-            return False
-        except ValueError, OSError, EOFError:  # The script has closed the queue, or stopped its manager.
-            pass
+        with suppress(ValueError, OSError, EOFError):  # The script has closed the queue, or stopped its manager.
+            outcome = _put(queue, value, item.timeout_s)
     for queue in {id(each): each for each, _ in items if hasattr(each, "_buffer")}.values():
         with suppress(ValueError, OSError):
             _await_feeder(queue)
-    return True
+    return outcome
+
+
+def _put(queue: Any, value: Any, timeout_s: float | None) -> bytes:
+    if timeout_s is None:
+        queue.put(value)
+        return DONE
+    if (manager := getattr(queue, "_manager", None)) and manager._registry[queue._token.typeid][0] is Queue:
+        with suppress(ValueError):  # `Queue.put` refuses a negative timeout only if the queue has a `maxsize`.
+            queue.put(value, True, -1)
+            return UNBOUNDED
+    try:
+        queue.put(value, timeout_s > 0, timeout_s)
+    except Full:
+        return FULL
+    return DONE
 
 
 def _await_feeder(queue: Any) -> None:

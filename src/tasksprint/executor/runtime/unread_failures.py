@@ -9,6 +9,7 @@ no pool could have pickled it. The standard `Pool` never finishes after a crash,
 
 import os
 
+from tasksprint.basics.exception_attributes import attributes_of
 from tasksprint.executor.outcomes import CallFailed
 
 KEPT = 100
@@ -51,6 +52,7 @@ class UnreadFailures:
             return None
         error, note, _ = failures[0]
         BaseException.add_note(error, note)
+        (notes := attributes_of(error)["__notes__"]).insert(0, notes.pop())  # Any advice remains the last line.
         return error
 
     def check(self) -> None:
