@@ -119,7 +119,9 @@ def work(_):
 
 values = Outer(), Slotted(), Box()
 with Executor(1) as ex:
-    keys = [ex.options(cache="v1").submit(work, each).identity for each in values]
+    calls = [ex.options(cache="v1").submit(work, each) for each in values]
+    calls[0].exception()  # Only its key matters here. A worker cannot load the script's `type` alias.
+keys = [each.identity for each in calls]
 print(json.dumps(keys + [describe(each, Walk(None)).digest.hex() for each in (*values, Row())]))
 """
 
