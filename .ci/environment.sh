@@ -35,6 +35,15 @@ install_programs() (
 
 # The programs that the integration tests compare with or run in.
 PROGRAMS=(parallel:parallel bwrap:bubblewrap ip:iproute2 node:nodejs fish:fish tcsh:tcsh zsh:zsh shellcheck:shellcheck)
+# Those that only the later tiers need.
+LATER_PROGRAMS=(spin:spin nft:nftables rsync:rsync sshd:openssh-server slurmctld:slurmctld slurmd:slurmd
+    sbatch:slurm-client sge_qmaster:gridengine-master sge_execd:gridengine-exec qconf:gridengine-client chromium:chromium)
+
+install_all() {
+    install_libraries
+    install_programs "${PROGRAMS[@]}" "${LATER_PROGRAMS[@]}"
+    .venv-all/bin/pip install --quiet --no-deps .
+}
 
 exec </dev/null # If standard input were closed, the next opened file would get descriptor 0.
 unset PYTHONHASHSEED PYTHONPATH

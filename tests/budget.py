@@ -27,7 +27,5 @@ def pytest_runtest_setup(item):
             pytest.skip(REASON)
 
 
-def pytest_terminal_summary(terminalreporter):
-    left_out = [each for each in terminalreporter.stats.get("skipped", ()) if REASON in str(each.longrepr)]
-    if left_out:
-        terminalreporter.write_line(f"--budget has left out {len(left_out)} of the tests.")
+def is_left_out(report):
+    return report.skipped and REASON in str(report.longrepr)

@@ -1,7 +1,8 @@
 """Chooses the files whose slow tests `.ci/run` runs: those of the packages that differ from an earlier commit.
 
-`python -m tests.changed COMMIT FILE` prints the choice, and writes the files into FILE, one on each line. CI may have
-no time for all of them, so the most relevant come first. This module needs only the standard library.
+`python -m tests.changed COMMIT DIRECTORY` prints the choice, and writes two lists into DIRECTORY, with a file on each
+line. `touched` has the test files that have changed themselves, which always run. CI may have no time for all of those
+in `related`, so the most relevant come first. This module needs only the standard library.
 """
 
 import re
@@ -79,11 +80,12 @@ def is_test(path):
 
 
 def places_for(name):
-    """Return the files and directories under tests/ that concern a changed file, the most relevant first."""
+    """Return the directories under tests/ that concern a changed file, the most relevant first."""
     path = PurePosixPath(name)
     if path.is_relative_to("tests"):
-        place = (path if is_test(path) else path.parent).relative_to("tests")
-        return [str(place)] if place.parts else []  # A file that all tests share says nothing about which to run.
+        place = path.parent.relative_to("tests")
+        # A file that all tests share says nothing about which to run.
+        return [str(place)] if place.parts and not is_test(path) else []
     table, own = OF_OTHER_FILES, []
     if path.is_relative_to(SOURCE):
         table, path = OF_SOURCE, path.relative_to(SOURCE)
@@ -91,8 +93,14 @@ def places_for(name):
     return [place for each in (path, *path.parents) for place in table.get(str(each), ())] + own
 
 
+def touched(project, changed):
+    """Return the test files among these changes, unless they have been deleted."""
+    tests = (name for name in changed if name.startswith("tests/") and is_test(PurePosixPath(name)))
+    return [name for name in tests if (project / name).exists()]
+
+
 def choose(project, changed):
-    """Return the test files for these changes, under the file or directory that has brought each in.
+    """Return the other test files for these changes, under the directory that has brought each in.
 
     The changed files take turns in naming a place. Within a directory, the files that are named after a changed module
     come first. The order of the others depends on the change, so that a short budget does not always reach the same.
@@ -111,28 +119,31 @@ def choose(project, changed):
 
     turns = zip_longest(*map(places_for, changed))
     places = dict.fromkeys(place for turn in turns for place in turn if place)
-    chosen, seen = {}, set()
+    chosen, seen = {}, {project / name for name in touched(project, changed)}
     # The simulated faults are cheap, and cover most of the Executor.
-    for place in sorted(places, key=lambda place: (place != SIMULATED, not place.endswith(".py"))):
-        found = [tests / place] if (tests / place).is_file() else (tests / place).rglob("*.py")
-        if files := sorted(filter(is_for_ci, set(found) - seen), key=rank):
+    for place in sorted(places, key=lambda place: place != SIMULATED):
+        if files := sorted(filter(is_for_ci, set((tests / place).rglob("*.py")) - seen), key=rank):
             chosen[f"tests/{place}"] = [path.relative_to(project).as_posix() for path in files]
             seen.update(files)
     return chosen
 
 
-def main(project, base, output):
+def main(project, base, lists):
     changed, cause = changed_since(project, base), f"for the changes since {base}"
     if changed is None:
         changed = [f"{SOURCE}{path.name}" for path in sorted((project / SOURCE).iterdir())]
         cause = f"for all packages, because git cannot compare with {base}"
-    chosen = choose(project, changed)
-    Path(output).write_text("".join(f"{name}\n" for files in chosen.values() for name in files))
+    chosen, own = choose(project, changed), touched(project, changed)
+    Path(lists, "touched").write_text("".join(f"{name}\n" for name in own))
+    Path(lists, "related").write_text("".join(f"{name}\n" for files in chosen.values() for name in files))
+    if own:
+        print(f"Running all tests of the files that have changed since {base}:")
+        print(textwrap.indent("\n".join(own), "    "))
     if chosen:
         print(f"Running slow tests {cause}, in this order and as far as the time allows:")
         print(textwrap.indent("\n".join(chosen), "    "))
     else:
-        print(f"Running no slow tests, because there are none {cause}.")
+        print(f"Running no {'other ' * bool(own)}slow tests, because there are none {cause}.")
 
 
 if __name__ == "__main__":

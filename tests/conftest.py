@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis, a clean environment, the tiers, and pytest-xdist."""
+"""Settings for all tests: a clean environment, the tiers, and pytest-xdist."""
 
 import fcntl
 import gc
@@ -8,22 +8,20 @@ import sys
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from tests import home
 from tests.loops import play
 
 from tasksprint.programs import gpus, slurm_allocation
 from tasksprint.programs.sandbox import NONE, NoSandbox, Sandbox
 
 __all__ = ["play"]
-pytest_plugins = ["tests.isolation", "tests.tiers", "tests.budget", "tests.quiet", "tests.mirror.options"]
+pytest_plugins = [
+    "tests.isolation", "tests.tiers", "tests.budget", "tests.ledger", "tests.seed", "tests.quiet",
+    "tests.mirror.options",
+]  # fmt: skip
 
 # Some tests import the scripts in bench/, which import their neighbours.
 sys.path.append(str(Path(__file__).parent.parent / "bench"))
-
-# `--hypothesis-profile thorough` tries more examples of each property.
-settings.register_profile("tasksprint", deadline=None, derandomize=True, print_blob=True, max_examples=25)
-settings.register_profile("thorough", settings.get_profile("tasksprint"), max_examples=100)
-settings.load_profile("tasksprint")
 
 # Give child processes the signal handling and environment of a fresh shell, however pytest was started.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -31,6 +29,7 @@ for name in [name for name in os.environ if name.startswith("TASKSPRINT_")]:
     del os.environ[name]
 for name in (gpus.VARIABLE, *slurm_allocation.VARIABLES):  # The suite may itself run in a Slurm job.
     os.environ.pop(name, None)
+home.replace()
 
 # Without a working bubblewrap the daemons would refuse the jobs of submitters.
 try:

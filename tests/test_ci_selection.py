@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from tests import changed
+from tests import changed, ledger
 from tests.changed import PROJECT, SOURCE
 
 needs_git = pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
@@ -31,8 +31,8 @@ def test_every_package_has_tests():
 
 @pytest.mark.parametrize("package", ["executor", "worker", "client", "coordinator", "view", "submitter"])
 def test_the_simulated_faults_come_first(package):
-    chosen = changed.choose(PROJECT, ["docs/api.md", "tests/test_tidy.py", f"{SOURCE}{package}/a.py"])
-    assert list(chosen)[:2] == ["tests/sim/scripts", "tests/test_tidy.py"]
+    chosen = changed.choose(PROJECT, ["docs/api.md", f"{SOURCE}{package}/a.py"])
+    assert next(iter(chosen)) == "tests/sim/scripts"
     assert len(chosen["tests/sim/scripts"]) == len(list(PROJECT.glob("tests/sim/scripts/test_*.py")))
 
 
@@ -48,14 +48,16 @@ def test_the_files_that_are_named_after_a_changed_module_come_first():
     assert count > 2 and all("_resume" in name for name in files[:count])
 
 
-def test_a_changed_test_runs_once_and_a_changed_harness_runs_its_directory():
-    assert files_for("tests/view/test_random.py", "tests/view/test_deleted.py") == ["tests/view/test_random.py"]
-    files = files_for("tests/view/stage.py", "tests/view/test_random.py")
-    assert files[0] == "tests/view/test_random.py" and len(files) == len(set(files)) > 10
+def test_a_changed_test_always_runs_once_and_a_changed_harness_runs_its_directory():
+    names = ["tests/view/test_random.py", "tests/peers/test_suites.py", "tests/view/test_deleted.py"]
+    assert changed.touched(PROJECT, names) == names[:2] and not files_for(*names)
+    files = files_for("tests/view/stage.py", *names)
+    assert names[0] not in files and len(files) == len(set(files)) > 10
 
 
-def test_tests_that_need_downloads_are_left_to_the_nightly_run():
-    assert not files_for("tests/peers/test_suites.py", "tests/cluster/apps/test_object_storage.py")
+def test_other_tests_that_need_downloads_are_left_to_the_nightly_run():
+    files = files_for("tests/peers/fetching.py", "tests/cluster/harness.py")
+    assert files and not {"tests/peers/test_suites.py", "tests/cluster/apps/test_object_storage.py"} & set(files)
 
 
 @needs_git
@@ -74,10 +76,10 @@ def test_the_choice_follows_from_git_and_is_printed(base, edited, says, files, t
     for words in ("init", "add .", "-c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -m first"):
         changed.git(tmp_path, *words.split())
     (tmp_path / edited).write_text("new")
-    changed.main(tmp_path, base, tmp_path / "list")
+    changed.main(tmp_path, base, tmp_path)
     first, *places = capsys.readouterr().out.splitlines()
     assert says in first and [each.strip() for each in places] == [os.path.dirname(name) for name in files]
-    assert (tmp_path / "list").read_text().split() == files
+    assert (tmp_path / "related").read_text().split() == files
 
 
 TESTS = """
@@ -100,27 +102,48 @@ def test_late(cluster): pass
 """
 
 
-def run_slow(folder, text):
-    """Run `.ci/slow` on one file with this text, and return its exit code and its lines."""
-    (folder / "pytest.ini").write_text("[pytest]\ntimeout = 300\naddopts = -p tests.tiers -p tests.budget\n")
-    (folder / "test_a.py").write_text(text)
-    (folder / "list").write_text(f"{folder / 'test_a.py'}\n")
+TOUCHED = """
+import pytest
+
+@pytest.mark.slow
+@pytest.mark.timeout(1_000)
+def test_long(): assert {passes}
+
+@pytest.mark.faults
+def test_fault(): pass
+"""
+
+
+def run_slow(folder, seconds, **texts):
+    """Run `.ci/slow` with a file in each of its lists, and return its exit code and the summary of its ledger."""
+    plugins = "-p tests.tiers -p tests.budget -p tests.ledger"
+    (folder / "pytest.ini").write_text(f"[pytest]\ntimeout = 300\naddopts = {plugins}")
+    for name, text in texts.items():
+        (folder / f"test_{name}.py").write_text(text)
+        (folder / name).write_text(f"{folder / f'test_{name}.py'}\n")
     (folder / "pytest").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m pytest "$@"\n')
     (folder / "pytest").chmod(0o755)
-    command = [PROJECT / ".ci" / "slow", folder / "list", "500", "-n", "1", "-c", folder / "pytest.ini"]
+    command = [PROJECT / ".ci" / "slow", folder, str(seconds), "0", "-n", "1", "-c", folder / "pytest.ini"]
     variables = {**os.environ, "PYTEST": str(folder / "pytest"), "PYTHONPATH": str(PROJECT)}
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
-    return done.returncode, (done.stdout + done.stderr).splitlines()
+    return done.returncode, ledger.summary((folder / "ledger").read_text()).replace(" `.ci/nightly` runs all.\n", " ")
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("passes", "code", "summary"), [(True, 0, "1 passed"), (False, 1, "1 failed")])
-def test_the_budget_skips_late_and_long_tests_and_the_summary_comes_last(passes, code, summary, tmp_path):
-    returned, lines = run_slow(tmp_path, TESTS.format(passes=passes))
-    assert returned == code and f" {summary}, 2 skipped in " in lines[-1], lines
-    assert "--budget has left out 2 of the tests." in lines
+@pytest.mark.parametrize(("passes", "code"), [(1, 0), (0, 1)])
+def test_the_budget_leaves_out_late_and_long_tests_and_they_are_counted(passes, code, tmp_path):
+    found = run_slow(tmp_path, 500, related=TESTS.format(passes=passes))
+    assert found == (code, f"This run has left out 2 tests (2 slow). {passes} passed, {code} failed, 0 skipped")
 
 
 @pytest.mark.integration
-def test_files_without_slow_tests_leave_the_earlier_summary_as_the_last_line(tmp_path):
-    assert run_slow(tmp_path, "def test_quick(): pass") == (0, [])
+def test_a_touched_file_runs_whole_although_no_time_is_left(tmp_path):
+    found = run_slow(tmp_path, -5, touched=TOUCHED.format(passes=True), related=TOUCHED.format(passes=False))
+    assert found == (0, "This run has left out 2 tests (1 faults, 1 slow). 2 passed, 0 failed, 0 skipped")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("passes", "code"), [(False, 1), (None, 0)])
+def test_a_touched_file_fails_the_run_only_if_one_of_its_tests_fails(passes, code, tmp_path):
+    text = "def test_quick(): pass" if passes is None else TOUCHED.format(passes=passes)
+    assert run_slow(tmp_path, 500, touched=text)[0] == code

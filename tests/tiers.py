@@ -64,10 +64,10 @@ def pytest_configure(config):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Do not import a directory whose tests all belong to later tiers."""
+    """Do not import a directory whose tests all belong to later tiers, unless they are to be counted."""
     place = list(TIERS).index
     is_later = place(tier_of_path(collection_path)) > max(map(place, selected(config)))
-    return (is_later and not names_paths(config)) or None
+    return (is_later and not names_paths(config) and not config.getoption("ledger", None)) or None
 
 
 def pytest_collection_modifyitems(config, items):

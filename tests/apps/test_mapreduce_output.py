@@ -21,7 +21,7 @@ from tasksprint.apps.mapreduce.output_parts import OutputParts
 from tasksprint.apps.mapreduce.writing import Unwritable, WriteOptions
 from tasksprint.data.inputs.csv_header import folded
 
-quick = settings(max_examples=60, derandomize=True, deadline=None)
+quick = settings(max_examples=60)
 texts = st.text(max_size=6) | st.lists(st.sampled_from([*',;|\t\n\r"\\ #a1', "sep=;"]), max_size=4).map("".join)
 floats = st.floats(allow_nan=False, allow_infinity=False)
 decimals = st.decimals(-(10**20), 10**20, places=3)

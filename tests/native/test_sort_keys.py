@@ -59,7 +59,7 @@ def as_python_groups(keys):
 
 @pytest.mark.integration
 @given(st.one_of(*(st.lists(each, max_size=12) for each in [*ordered, numbers, numbers])))
-@settings(max_examples=300, derandomize=True)
+@settings(max_examples=300)
 def test_keys_are_grouped_and_ordered_as_in_python(keys):
     wanted = sorted(as_python_groups(keys), key=lambda group: group[0])
     for implementation in IMPLEMENTATIONS:
@@ -69,7 +69,7 @@ def test_keys_are_grouped_and_ordered_as_in_python(keys):
 
 
 @given(st.lists(st.one_of(*ordered, rows, rows), max_size=12))
-@settings(max_examples=100, derandomize=True)
+@settings(max_examples=100)
 def test_equal_keys_go_to_the_same_partition(keys):
     compiled, plain = (grouped(implementation, keys, 7) for implementation in IMPLEMENTATIONS)
     assert repr(compiled) == repr(plain)
