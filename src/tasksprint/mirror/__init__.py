@@ -14,6 +14,7 @@ which are loaded by name. Each subpackage implements one idea, for both the scri
 - `imports` repeats the script's imports in their order, protects the files meanwhile, and compares libraries.
 - `script_import` imports the script in a worker, for what cannot be copied.
 - `connections` compares the settings of connections to databases, for `modules` and `script_import`.
+- `databases_in_memory` finds the SQLite databases that no pickle shows, for the same two.
 - `reading` reads the script's code for all of these.
 
 A call carries a *table* with a definition and a version for each global that it can reach, and the changes to modules

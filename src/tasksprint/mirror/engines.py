@@ -20,13 +20,6 @@ def listeners_of(engine: Any) -> list[str]:
     return [f"listener {number + 1} for {name!r}" for name, each in events for number in range(len(each))]
 
 
-def connections_of(engine: Any) -> list[Any]:
-    """Return the driver's connections that a pool keeps. Asking the pool would open one, or end its transaction."""
-    pool = vars(engine.pool)
-    records = [*pool.get("_all_conns", ()), *getattr(pool.get("_pool"), "queue", ()), pool.get("connection")]
-    return [each.dbapi_connection for each in records if each is not None]
-
-
 def lost_apart_from_use(original: Any, copy: Any) -> list[str]:
     """Like `copy_check.lost_state`, but skip those parts. A pool that holds a database in memory counts."""
     from tasksprint.pickling.copy_check import compare

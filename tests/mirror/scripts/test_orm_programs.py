@@ -156,3 +156,36 @@ def test_rows_that_the_guarded_code_adds_to_a_database_in_memory_are_an_error(tm
 def test_the_guarded_code_may_read_a_database_in_memory(tmp_path, cluster, pool):
     program = in_memory(pool), "by_session()", "by_engine, by_session"
     test_a_program_has_the_result_of_fork_and_no_warning(tmp_path, cluster, program)
+
+
+def in_module(folder, source):
+    (folder / "store.py").write_text(source)
+    return "from store import *"
+
+
+@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("call", ["by_engine", "by_session"])
+def test_a_modules_database_in_memory_may_be_read_but_not_changed(tmp_path, cluster, pool, call):
+    definitions = in_module(tmp_path, in_memory(pool))
+    test_a_program_has_the_result_of_fork_and_no_warning(tmp_path, cluster, (definitions, f"{call}()", call))
+    with refused("store.", "a database in memory, and the script's has other rows"):
+        run(tmp_path, (definitions, ADD, call), "local")
+
+
+LINK = "sqlalchemy.create_engine('sqlite://', poolclass=sqlalchemy.QueuePool)"
+MANY = "with recursive c(a) as (select 1 union all select a + 1 from c limit 20000) select a from c"
+HOLDERS = {  # The only global, what it makes of a statement, and the table's first rows.
+    "cursor": ("sqlite3.connect(':memory:').cursor()", "str", "select 1"),
+    "connection": (f"{LINK}.connect()", "sqlalchemy.text", "select 1"),
+    "session": (f"sqlalchemy.orm.Session({LINK})", "sqlalchemy.text", "select 1"),
+    "more rows than are compared": ("sqlite3.connect(':memory:')", "str", MANY),
+}
+
+
+@pytest.mark.parametrize(("holder", "prepare", "rows"), HOLDERS.values(), ids=list(HOLDERS))
+def test_changed_rows_are_an_error_whatever_holds_the_database(tmp_path, holder, prepare, rows):
+    source = f"import sqlalchemy.orm, sqlite3\nDB = {holder}\ndef ask(text): return DB.execute({prepare}(text))\n"
+    source += f"ask('create table t as {rows}')\ndef count(): return [*ask('select count(*) > 0 from t')][0][0]"
+    assert run(tmp_path, (in_module(tmp_path, source), "count()", "count"), "local").stdout == "[1]\n"
+    with refused("store.DB", "has other rows"):
+        run(tmp_path, (in_module(tmp_path, source), "ask('insert into t values (2)')", "count"), "local")

@@ -27,6 +27,7 @@ from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.array_memory import placements
 from tasksprint.mirror.modules.module_objects import Described, ModuleObjects
 from tasksprint.mirror.modules.object_graph import Hints, Intent, Record, Snapshot
+from tasksprint.mirror.modules.open_files import hints_for_databases
 from tasksprint.mirror.reading import connection_settings, hash_flow, script_code
 from tasksprint.mirror.reading.resolved_paths import Code, called_from
 from tasksprint.pickling import blobs, bytecode, effects, layout, transient
@@ -193,7 +194,6 @@ class ModuleSnapshots:
         parts = {id(nodes[it].value): it for it, each in records.items() if each.kind >= graph.OBJECT and it in nodes}
         maps = [(it, each) for it, each in opaque if updated_file(each) and (id(each), None) in script.assigned_fields]
         incomplete = (it for it, each in records.items() if each.kind >= graph.LEAF and not each.is_whole)
-        rows = {number: found for number, each in opaque if (found := transient.rows_in_memory(each))}
         links = {it: nodes[it].value for it in records if it in nodes and is_connection(type(nodes[it].value))}
         blank = {step for _, step in known.first_uses}
         flags: dict[str, set[Any]] = {}
@@ -209,8 +209,7 @@ class ModuleSnapshots:
             hashing={name for name in modules if _hashes_at_import(name, script.hashing_functions, self._owner)},
             initialized={step for each in stores for step in each.path},
             flags=flags,
-            rows={number: len(each) for number, each in rows.items()},
-            contents={number: graph.fingerprint(ascii(each)) for number, each in rows.items()},
+            **hints_for_databases(object_hints.possible_databases(records, nodes)),
             enum_values=object_hints.enum_values(records, nodes),
             files={number: path for number, each in opaque if (path := self._file_of(each))},
             caches=cache_changes.stale(self._named(), script),

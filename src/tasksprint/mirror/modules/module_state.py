@@ -247,7 +247,10 @@ class ModuleState:
             if number not in self._objects:
                 raise Unavailable("it contains itself")
             return self._objects[number]
-        record = self._applied[number] = self._records[number]
+        record, own = self._records[number], self._objects.get(number)
+        self._applied[number] = record
+        if record.kind != graph.OPAQUE and (reason := self._files.other_rows(number, own)):
+            self._records.report(number, None, reason, lambda: not self._files.other_rows(number, own))
         try:
             if record.kind == graph.LEAF:
                 if number in self._records.hints.caches and number in self._objects:  # A cached lambda has no name.

@@ -133,8 +133,9 @@ class Hints(NamedTuple):
     # is empty if the cluster is not local, because such workers need the imports to set them.
     variables: frozenset[str] = frozenset()
     settings: Collection[str] = ()  # The keys of `settings.changed()`.
-    rows: Mapping[int, int] = {}  # The size of each database in memory that is not empty.
+    rows: Mapping[int, int] = {}  # The size of the databases in memory that each object holds, unless they are empty.
     contents: Mapping[int, int] = {}  # A hash of each of them.
+    changed_rows: Mapping[int, int] = {}  # For those that the hash covers only in part, the number of changes.
     enum_values: Mapping[int, int] = {}  # A hash of the plain value of each member of an enum, which cannot be set.
     files: Mapping[int, str] = {}  # The path of each open file and SQLite database.
     set_up_early: Collection[int] = ()  # The objects without a pickle that it changes only outside its guard.

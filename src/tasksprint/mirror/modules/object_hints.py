@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from enum import Enum
 from typing import Any
 
+from tasksprint.mirror.engines import is_engine
 from tasksprint.mirror.modules import object_graph as graph
 from tasksprint.mirror.modules.array_memory import root_or_self
 from tasksprint.mirror.modules.item_order import Items
@@ -62,3 +63,16 @@ def enum_values(records: Mapping[int, graph.Record], nodes: Mapping[int, Numbere
     members = ((it, nodes[it].value) for it, each in records.items() if each.kind == graph.OBJECT and it in nodes)
     values = ((it, each._value_) for it, each in members if issubclass(type(each), Enum))
     return {it: graph.fingerprint(each) for it, each in values if is_atom(each)}
+
+
+def possible_databases(records: Mapping[int, graph.Record], nodes: Nodes) -> dict[int, Any]:
+    """Return the objects that may hold a database in memory. A library's object stands for all of its inside."""
+    found = {}
+    for number, record in records.items():
+        if record.kind == graph.OPAQUE or (record.kind == graph.LEAF and is_engine(type(nodes[number].value))):
+            outer = number
+            while records[outer].is_internal and records[outer].parent in records:
+                outer = records[outer].parent
+            if records[outer].kind >= graph.OBJECT and (outer == number or nodes[nodes[number].root].place is None):
+                found[outer] = nodes[outer].value
+    return found

@@ -6,13 +6,27 @@ arguments or a computed key may not be seen.
 """
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from tasksprint.mirror import databases_in_memory
 from tasksprint.mirror.modules.object_graph import Records, fingerprint
 from tasksprint.pickling.layout import signature
 from tasksprint.pickling.shared_memory import digest_of_map
-from tasksprint.pickling.transient import file_of, rows_in_memory
+from tasksprint.pickling.transient import ROWS_MAX, database_files, file_of
+
+
+def hints_for_databases(objects: Mapping[int, Any]) -> dict[str, Any]:
+    """Return the fields of `Hints` that describe the databases in memory of the script's objects."""
+    sizes, contents, changes = {}, {}, {}
+    for number, each in objects.items():
+        if rows := databases_in_memory.rows_of(held := databases_in_memory.held_by(each)):
+            # A pool connects on demand, and a call may create the same empty tables. Otherwise its query fails.
+            is_optional = not (database_files(each) or any(row.startswith("INSERT") for row in rows))
+            sizes[number], contents[number] = 0 if is_optional else len(rows), fingerprint(ascii(rows))
+            if len(rows) >= ROWS_MAX - 2:  # They lack the first and the last statement.
+                changes[number] = databases_in_memory.changes_of(held)
+    return {"rows": sizes, "contents": contents, "changed_rows": changes}
 
 
 class OpenFiles:
@@ -34,11 +48,21 @@ class OpenFiles:
         # The same path is no proof, because the module may reset the file in each import.
         if (digest := hints.written_maps.get(number)) is not None and not (digest and digest == digest_of_map(own)):
             return "the script may have written into it, and their contents may differ"
-        if number in hints.rows:
-            found = fingerprint(ascii(rows := rows_in_memory(own)))
-            is_imported = self._imported.setdefault(number, found) == found  # The initializer may choose other rows.
-            if len(rows) < hints.rows[number] or (is_imported and found != hints.contents.get(number, found)):
-                return "it is a database in memory, and the script's has other rows"
+        return self.other_rows(number, own)
+
+    def other_rows(self, number: int, own: Any) -> str:
+        """Like `difference`, but compare only the databases in memory that the object holds."""
+        if number not in (hints := self._records.hints).rows:
+            return ""
+        rows = databases_in_memory.rows_of(held := databases_in_memory.held_by(own))
+        if not (rows or hints.rows[number]):
+            return ""
+        found, changes = fingerprint(ascii(rows)), databases_in_memory.changes_of(held)
+        is_imported = self._imported.setdefault(number, found) == found  # The initializer may choose other rows.
+        is_same = (found, changes) == (hints.contents.get(number, found), hints.changed_rows.get(number, changes))
+        if len(rows) < hints.rows[number] or (is_imported and not is_same):
+            verb = "is" if database_files(own) else "holds"
+            return f"it {verb} a database in memory, and the script's has other rows"
         return ""
 
     def matches(self, numbers: Iterable[int], candidates: Iterable[Any]) -> Iterator[tuple[int, Any]]:

@@ -5,7 +5,6 @@ change does not. A call raises if its pickle shows a change between two calls, i
 setup on it, or has started a generator or filled a database in memory before the first call.
 """
 
-import sys
 from collections import ChainMap, Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -15,8 +14,7 @@ from itertools import islice
 from types import GeneratorType
 from typing import Any, NamedTuple
 
-from tasksprint.mirror import differences
-from tasksprint.mirror.engines import connections_of, is_engine
+from tasksprint.mirror import databases_in_memory, differences
 from tasksprint.pickling import layout, transient, trial_copies, unpickling
 from tasksprint.pickling.layout import Route, Step
 
@@ -89,17 +87,9 @@ def state_of(value: Any) -> str:
     with suppress(Exception):  # A connection may be closed.
         if type(value) is layout.global_at("sqlite3", "Connection"):
             return str(value.total_changes)
-        if found := _databases_in_memory(value):
-            return str(sum(each.total_changes for each in found))
+        if found := databases_in_memory.held_by(value):
+            return str(databases_in_memory.changes_of(found))
     return getgeneratorstate(value) if type(value) is GeneratorType else ""
-
-
-def _databases_in_memory(value: Any) -> list[Any]:
-    parts = [
-        part for *_, part in islice(layout.walk(value), layout.SEARCHED_OBJECTS if "sqlite3" in sys.modules else 0)
-    ]
-    found = {id(it): it for each in parts for it in (connections_of(each) if is_engine(type(each)) else [each])}
-    return [each for each in found.values() if transient.database_files(each)[:1] == [""]]
 
 
 def compare_state(name: str, of_script: str, imported: Any) -> None:
@@ -107,7 +97,7 @@ def compare_state(name: str, of_script: str, imported: Any) -> None:
     if state_of(imported) == of_script:
         return
     if type(imported) is GeneratorType or any(
-        map(transient.state_of_handle, [imported, *_databases_in_memory(imported)])
+        map(transient.state_of_handle, [imported, *databases_in_memory.held_by(imported)])
     ):
         differences.note(
             f"the workers take the global {name!r} from an import of the script, so it is not in the state that it has "
