@@ -122,8 +122,9 @@ def test_start_errors_and_signals_are_reported_through_the_sandbox(tmp_path: Pat
     asyncio.run(scenario())
 
 
-def test_nodes_of_one_machine_have_different_process_ids_and_no_capability(tmp_path: Path) -> None:
-    """The first two belong to two daemons that begin with the same id, and the third starts after they have ended."""
+@pytest.mark.parametrize("is_inside", [False, True])
+def test_nodes_of_one_machine_have_different_process_ids_and_no_capability(tmp_path: Path, is_inside: bool) -> None:
+    """The first two belong to two daemons and have the same key, and the third starts after they have ended."""
     (folder := tmp_path / "jobs" / "one" / "work").mkdir(parents=True)
     try:
         sandboxes = [Sandbox(tmp_path, list, KEYS) for _ in range(2)]
@@ -131,14 +132,14 @@ def test_nodes_of_one_machine_have_different_process_ids_and_no_capability(tmp_p
         pytest.skip(str(error))
     report = ["/bin/sh", "-c", "echo $$ $(grep -E 'CapEff|SigIgn' /proc/$$/status) $LC_CTYPE; read _; kill -SEGV $$"]
 
-    def start(sandbox, command):
-        argv = sandbox.around(command, folder, {})
+    def start(sandbox, key):
+        sandbox.sets_pids &= not is_inside
+        argv = sandbox.around(report, folder, {}, key)
         return subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env={"LANG": "C"})
 
-    same = sandboxes[0].with_own_pid(report)
-    with start(sandboxes[0], same) as first, start(sandboxes[1], same) as second:
+    with start(sandboxes[0], 7) as first, start(sandboxes[1], 7) as second:
         lines = [first.stdout.readline(), second.stdout.readline()]
-    with start(sandboxes[0], sandboxes[0].with_own_pid(report)) as later, start(sandboxes[0], report) as plain:
+    with start(sandboxes[0], 8) as later, start(sandboxes[0], 0) as plain:
         lines += [later.stdout.readline(), plain.stdout.readline()]
     pids, states = zip(*(line.split(" ", 1) for line in lines), strict=True)
     assert (len(set(pids)), len(set(states))) == (4, 1)

@@ -98,7 +98,7 @@ class ChildProcess:
         environment: Mapping[str, str] | None = None,
         nice: int = 0,
         expendable: bool = False,
-        needs_own_pid: bool = False,
+        pid_key: int = 0,
         sandbox: Sandbox | None = None,
         early_daemons: EarlyDaemons | None = None,
     ) -> None:
@@ -108,7 +108,7 @@ class ChildProcess:
         that pipe and from stderr is then reported only after all that the program has written to stdout before it.
         """
         self._on_printed, self._printed = on_printed, -1
-        self._sandbox, self._hidden, self._needs_own_pid = sandbox, list[str](), needs_own_pid
+        self._sandbox, self._hidden, self._pid_key = sandbox, list[str](), pid_key
         self._loop = asyncio.get_running_loop()
         self._reaper, self._deadlines = reaper, deadlines
         self._send_signal = os.killpg
@@ -181,9 +181,8 @@ class ChildProcess:
             # Check here that the program exists. Otherwise the sandbox would start, and report the error only later.
             if _which(argv[0], where, variables["PATH"]) is None:
                 raise StartError(f"cannot start {argv[0]!r}: no such program")
-            argv = self._sandbox.with_own_pid(argv) if self._needs_own_pid else argv
             try:
-                argv = self._sandbox.around(argv, folder, variables)
+                argv = self._sandbox.around(argv, folder, variables, self._pid_key)
             except OSError as error:
                 raise StartError(f"cannot start {argv[0]!r}: cannot prepare its sandbox: {error}") from None
             self._hidden = hidden_paths(argv)

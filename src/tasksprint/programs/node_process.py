@@ -139,7 +139,6 @@ class NodeProcess(UserProcess):
     """One node process, and the queue of attempts (`Run`s) that were sent to it."""
 
     NOUN = "the node"
-    NEEDS_OWN_PID = True
     protocol: NodeProtocol
 
     def __init__(
@@ -149,6 +148,8 @@ class NodeProcess(UserProcess):
         job: str,
         folder: str | Path,
         number: int,
+        worker: int = 0,
+        pid_key: int = 0,
         owner: NodeOwner,
         processes: Processes,
         environment: Mapping[str, str] | None = None,
@@ -157,11 +158,12 @@ class NodeProcess(UserProcess):
     ) -> None:
         """`nice` lowers the node's priority, so that busy nodes do not delay the client's heartbeats.
 
-        `relay` is only for an Executor's worker, and gets the output for its script (see `worker.output`).
+        `relay` is only for an Executor's worker, and gets the output for its script (see `worker.output`). For
+        `worker` and `pid_key`, see `client.core.node_numbers`.
         """
         super().__init__(command, folder=folder, processes=processes, environment=environment)
         self.NICE = nice
-        self.number = number
+        self.number, self._worker, self.pid_key = number, worker or number, pid_key
         self.protocol = NodeProtocol()
         # The attempts that were sent to the node and have not ended yet, oldest first.
         self.runs: deque[Run] = deque()
@@ -348,7 +350,7 @@ class NodeProcess(UserProcess):
     # --- Protocol messages ---
 
     def _send_hello(self, child: Child) -> None:
-        child.write(node_protocol.hello(self._job, self._folder, self.number))
+        child.write(node_protocol.hello(self._job, self._folder, self.number, self._worker))
 
     def _exit_grace_ms(self) -> int:
         wanted_ms = self.protocol.ready.exit_ms if self.protocol.ready is not None and not self.runs else 0

@@ -86,7 +86,7 @@ class Start(TypedDict):
     environment: NotRequired[Mapping[str, str] | None]
     nice: NotRequired[int]
     expendable: NotRequired[bool]  # Whether to kill the program, and not this process, when memory runs out.
-    needs_own_pid: NotRequired[bool]  # Whether its process id must be unique on the machine, even in a sandbox.
+    pid_key: NotRequired[int]  # Unless it is 0, it chooses the process id in a sandbox (see `programs.own_pid`).
     early_daemons: NotRequired[EarlyDaemons | None]  # Processes that may run the command, instead of a new one.
 
 

@@ -15,7 +15,6 @@ import glob
 import itertools
 import json
 import os
-import random
 import shutil
 import subprocess
 import sys
@@ -46,9 +45,6 @@ PROTECT, REPLACE = "protect", "replace"  # For a guest: read-only unless it is h
 DEVICES = ("/dev/nvidia*", "/dev/dri", "/dev/kfd")
 # The sockets of system services. They are hidden because they could be used to start programs outside the sandbox.
 SERVICES = ("/run/user", "/run/dbus", "/run/systemd/private", "/run/docker.sock")
-# A daemon's nodes get ids from this range in turn (see `own_pid`). Skipping an id takes about 0.1 ms. The large step,
-# which visits them all, keeps the ids of one node's child processes away from those of the next nodes.
-PIDS, PID_STEP = range(100, 1_124), 633
 OWN_PID = ["-I", "-S", "-Wignore", str(Path(__file__).with_name("own_pid.py"))]
 
 
@@ -79,7 +75,6 @@ class Sandbox:
             raise NoSandbox(f"there is no `bwrap` on this machine: {remedy} pass --sandbox none")
         self.group, self._hidden_from_guests = group, hidden_from_guests or hidden
         self._relay: IndexRelay | None = None
-        self._turns = itertools.count(random.randrange(len(PIDS)), PID_STEP)
         self._owner, self._hidden = Path(os.path.realpath(owner)), hidden
         self._argv = [program, *BWRAP_OPTIONS, *(() if os.geteuid() else ROOTS_OPTIONS), *_file_system(kind)]
         for _ in range(PROBE_TRIES):
@@ -96,13 +91,17 @@ class Sandbox:
                 tried.stderr.strip().removeprefix("bwrap: ") or f"{sys.executable} is not visible inside the sandbox"
             )
             raise NoSandbox(f"`bwrap` does not work here ({reason}): allow user namespaces, or pass --sandbox none")
+        self.sets_pids = self._probe_pids()
         self._per_user({})  # From now on, the account's scripts keep their temporary files where they are hidden.
 
-    def around(self, command: Sequence[str], folder: str | Path, environment: MutableMapping[str, str]) -> list[str]:
+    def around(
+        self, command: Sequence[str], folder: str | Path, environment: MutableMapping[str, str], pid_key: int = 0
+    ) -> list[str]:
         """Wrap `command` to run in the sandbox. It starts in `folder`, a direct subdirectory of the job's directory.
 
         `environment` names the job's user, so it must not contain variables that the job has chosen. For a guest, its
         settings for the installer are replaced, and OSError is raised if the guest's directories cannot be created.
+        With a `pid_key`, the program gets a process id of its own (see `own_pid`).
         """
         folder = os.path.abspath(folder)
         per_user, shown = self._per_user(environment), [Path(folder).parent]
@@ -113,7 +112,12 @@ class Sandbox:
                 (own := parent / user_folder_name(environment[OWNER])).mkdir(mode=0o700, exist_ok=True)
                 shown.append(own)
         guest = self._for_guest(environment, shown) if GUEST in environment else None
-        return [*self._argv, *self._mounts(per_user, shown, guest), "--chdir", folder, "--", *command]
+        bwrap = [*self._argv, *self._mounts(per_user, shown, guest), "--chdir", folder, "--"]
+        if not pid_key:
+            return [*bwrap, *command]
+        if self.sets_pids:
+            return [sys.executable, *OWN_PID, "outside", str(pid_key), *bwrap, *command]
+        return [*bwrap, sys.executable, *OWN_PID, "inside", str(pid_key), *command]
 
     def close(self) -> None:
         if self.group is not None:
@@ -134,9 +138,10 @@ class Sandbox:
         files.prepare([*shown, *map(Path, filter(None, map(environment.get, ("HOME", "TMPDIR"))))])
         return files._replace(hidden=[*files.hidden, *installer.private])
 
-    def with_own_pid(self, command: Sequence[str]) -> list[str]:
-        """Return a command for `around` whose program gets a process id that is unique on this machine."""
-        return [sys.executable, *OWN_PID, str(PIDS[next(self._turns) % len(PIDS)]), *command]
+    def _probe_pids(self) -> bool:
+        """Return whether a process id can be set from outside. A setuid `bwrap` or a read-only /proc/sys forbid it."""
+        command = [sys.executable, *OWN_PID, "outside", "0", *self._argv, "--", "/bin/sh", "-c", ":"]
+        return not subprocess.run(command, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False).returncode
 
     def _per_user(self, environment: Mapping[str, str]) -> list[Path]:
         """Return the directories that have a subdirectory for each user: packages, input files and temporary files."""

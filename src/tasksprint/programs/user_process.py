@@ -51,7 +51,7 @@ class UserProcess(ABC):
 
     NOUN: str  # The name for the program in error messages, such as "the node".
     NICE = 0
-    NEEDS_OWN_PID = False
+    pid_key = 0  # See `Start`.
     protocol: ProtocolState
 
     def __init__(
@@ -123,7 +123,7 @@ class UserProcess(ABC):
                 environment=self._environment,
                 nice=self.NICE,
                 expendable=True,
-                needs_own_pid=self.NEEDS_OWN_PID,
+                pid_key=self.pid_key,
             )
         except StartError as error:
             self.ended = True

@@ -75,7 +75,7 @@ def serve(kind: type[Node]) -> None:
         inbox.resume(resumed["inbox"])
         context.number, context.carried = resumed["number"], resumed["carried"]
     elif (hello := next(messages, {})).get("type") == "hello":
-        context.number = hello.get("node", 0)
+        context.number = hello.get("worker", 0)
     else:
         raise streams.Unknown(
             "expected a `hello` message: this program is meant to be started by a client; use `tasksprint "

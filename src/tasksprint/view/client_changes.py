@@ -41,6 +41,7 @@ class JobInfo(Change, tag="job", frozen=True, gc=False):
     supplied: str = ""  # See `operations.Supply`.
     homes: list[int] = []  # Legacy: this client's entry in `CallerRecord.homes`.
     is_guest: bool = False  # Whether its nodes get a guest's sandbox.
+    machine: int = 0  # The session's number among those of the job, from 1. Legacy: 0 under earlier rules.
 
 
 class JobEnded(Change, tag="job_ended", frozen=True, gc=False):

@@ -134,6 +134,7 @@ class Rules:
 
     # --- Version 12 (release 0.9) ---
     compares_variables: bool = _since(12)  # A cached call depends on the variables that it has asked for.
+    numbers_machines: bool = _since(12)  # A job numbers the sessions of its clients, and so its nodes.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -71,14 +71,14 @@ class InputFile(Struct, frozen=True, gc=False):
 Input = InputValue | InputFile
 
 
-def hello(job: str, folder: str, node: int) -> bytes:
+def hello(job: str, folder: str, node: int, worker: int) -> bytes:
     """Encode a `hello` message.
 
     `folder` is the directory of the job's program, and the node's working directory. `node` is the node's index among
-    the nodes of its client.
+    the nodes of its client, and `worker` is a number that no other node of the job has.
     """
     message = {"type": "hello", "version": NODE_PROTOCOL_VERSION, "job": job, "folder": folder, "node": node}
-    return _json(message) + b"\n"
+    return _json(message | {"worker": worker}) + b"\n"
 
 
 def run(

@@ -1,7 +1,7 @@
 """Make a worker process identify itself and exit like a child process of `multiprocessing`.
 
-A machine numbers its workers across all jobs, so `current_process()` gives no index. `shutdown` waits for the exit, so
-coverage.py in parallel mode measures the calls.
+The number in `current_process()` is unique in the job, but it is no index (`client.core.node_numbers`). `shutdown`
+waits for the exit, so coverage.py in parallel mode measures the calls.
 """
 
 import atexit

@@ -72,7 +72,7 @@ class Node:
             node._link = fork(command, folder, environment, streams | inherited)
         node._link.setblocking(False)
         node._reader, node._writer = await asyncio.open_unix_connection(sock=ours, limit=LINE_BYTES)
-        node._writer.write(protocol.hello("piped", str(folder), number))
+        node._writer.write(protocol.hello("piped", str(folder), number, number))
         return node
 
     async def run(self, line, answers):

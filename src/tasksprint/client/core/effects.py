@@ -81,6 +81,7 @@ class StartNode(BaseEffect, frozen=True, gc=False):
     info: JobInfo
     cores: int  # The number of cores that each of the node's tasks uses. With 0, the node occupies no slot.
     gpus: tuple[int, ...] = ()  # The GPUs reserved for this node, as indexes into the machine's list of GPUs.
+    serial: int = 0  # See `node_numbers`.
 
 
 class Run(BaseEffect, frozen=True, gc=False):

@@ -22,7 +22,7 @@ from itertools import islice
 from msgspec import Struct, field
 
 from tasksprint import limits
-from tasksprint.client.core import effects
+from tasksprint.client.core import effects, node_numbers
 from tasksprint.client.core.actors import HostedActor, HostedActors
 from tasksprint.client.core.claim import Claim
 from tasksprint.client.core.effects import Effect, Inputs
@@ -56,6 +56,7 @@ class _JobQueue(Struct, eq=False):
     sent_ahead: int = 0
     timed: set[str] = set()  # The names of the tasks that `run_us` covers. Other tasks are not queued in advance.
     killed_starts: int = 0  # The number of nodes that were killed from outside before they were ready.
+    started: int = 0  # The number of nodes so far.
 
 
 class Slots:
@@ -521,7 +522,9 @@ class Slots:
         node = self._nodes[self._next_node] = NodeRecord(self._next_node, job.info.job, cores, gpus=gpus, actor=actor)
         if not actor:
             job.nodes[node.number] = node
-        self._effects.append(effects.StartNode(node.number, job.info, cores, gpus))
+        serial = node_numbers.serial(job.info.machine or 1, job.started)
+        job.started += 1
+        self._effects.append(effects.StartNode(node.number, job.info, cores, gpus, serial))
         return node
 
     def _stop_node(self, node: NodeRecord) -> None:

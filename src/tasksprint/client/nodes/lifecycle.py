@@ -3,7 +3,7 @@
 from functools import partial
 from pathlib import Path
 
-from tasksprint.client.core import effects
+from tasksprint.client.core import effects, node_numbers
 from tasksprint.client.data.shared_items import PROGRAM_FILES
 from tasksprint.client.data.stores import Stores
 from tasksprint.client.nodes.events import NodeEvents
@@ -60,7 +60,7 @@ class NodeLifecycle:
         if error:
             self._events.gone(effect.node, "start", error)
             return
-        config, info = self._runtime.config, effect.info
+        config, own_id, info = self._runtime.config, self._runtime.id, effect.info
         environment = {**threads(effect.cores), **gpus.visible([config.gpus[each] for each in effect.gpus])}
         environment |= inheritance.of_user(info.owner, is_guest=info.is_guest)
         node = NodeProcess(
@@ -68,6 +68,9 @@ class NodeLifecycle:
             job=info.job_id,
             folder=folder,
             number=effect.node,
+            worker=node_numbers.worker_number(info.job, effect.serial),
+            # Legacy: under the rules of release 0.8, all machines of a job have the same serials.
+            pid_key=node_numbers.pid_key(info.job_id if info.machine else info.job_id + own_id, effect.serial),
             owner=self._events,
             processes=self._processes,
             environment=environment,

@@ -418,7 +418,9 @@ def remove_from_client(state: ClusterState, job: JobState, client_id: str) -> No
         client.failure_streaks,
     ):
         table.pop(job.number, None)
-    if client.known_jobs.pop(job.number, 0) is None and client.alive:
+    was_known = job.number in client.known_jobs
+    client.known_jobs.pop(job.number, None)
+    if was_known and client.alive:
         state.notify(client, JobEnded(job.number))
 
 

@@ -144,6 +144,7 @@ class JobPlacement(Struct):
     # The number of a helper job that prepares clients for this job (see view/jobs/companions.py), or 0.
     companion: int = 0
     cut_off: dict[int, CutOff] = {}  # The active tasks that a client's time limit has interrupted.
+    machines: int = 0  # The number of clients' sessions that have been sent a JobInfo.
 
     def reduce(self) -> None:
         self.clients, self.proven, self.cut_off = {}, {}, {}

@@ -361,7 +361,8 @@ class Client(Struct, array_like=True):
     uses: dict[int, dict[int, int]] = {}
     # By job and input task, the holders that this client could not reach.
     avoids: dict[int, dict[int, list[str]]] = {}
-    known_jobs: dict[int, None] = {}  # The jobs for which the client has been sent a JobInfo.
+    # The jobs for which the client has been sent a JobInfo, each with `JobInfo.machine`. Legacy: that may be None.
+    known_jobs: dict[int, int | None] = {}
     # The client is declared dead after this time plus `Pacing.extra_ms` without a heartbeat. The client relies on this
     # value, so it is fixed for the session.
     timeout_ms: int = CLIENT_TIMEOUT_MS

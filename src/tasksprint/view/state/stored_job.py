@@ -23,6 +23,7 @@ LAYOUT = (
     "task_data.lineage", "placement.proven", "placement.recovery_ms", "placement.companion", "task_data.old_digests",
     "actors", "has_actors", "calls.recalls", "counts.raised", "placement.cut_off", "calls.has_waited", "calls.copies",
     "calls.declined", "calls.supplied", "calls.homes", "calls.account", "calls.variables",
+    "placement.machines",
 )  # fmt: skip
 
 

@@ -70,6 +70,7 @@ def job_info(state: ClusterState, job: JobState, client: Client) -> JobInfo:
         job.number, job.job_id, spec.name, spec.node, spec.program, spec.seed, spec.values_bytes, bool(spec.caller),
         spec.owner, hosted, spec.belongs_to or spec.serves, may_wait(state, job), job.calls.supplied,
         job.calls.homes.get(client.id, []), spec.is_guest and state.rules.confines_guests,
+        client.known_jobs.get(job.number) or 0,
     )  # fmt: skip
 
 
@@ -83,7 +84,8 @@ def send_job_info(state: ClusterState, job: JobState) -> None:
 def begin_job(state: ClusterState, job: JobState, client: Client) -> dict[int, Attempt]:
     """Send the client a JobInfo if it has not had one, and return the client's table of attempts for the job."""
     if job.number not in client.known_jobs:
-        client.known_jobs[job.number] = None
+        job.placement.machines += state.rules.numbers_machines
+        client.known_jobs[job.number] = job.placement.machines or None
         job.placement.clients[client.id] = None
         state.notify(client, job_info(state, job, client))
     return client.attempts.setdefault(job.number, {})
