@@ -17,6 +17,7 @@ from tasksprint.api.errors import InvalidJob
 from tasksprint.api.job import Job, as_json_value
 from tasksprint.api.jobs import definition, lookup
 from tasksprint.api.jobs.definition import JobDefinition
+from tasksprint.api.jobs.job_files import Files
 from tasksprint.api.jobs.lookup import add_output_states
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.api.notebook import dashboard_command, notebook_card
@@ -328,7 +329,7 @@ class Cluster:
         *,
         scheduler: str | Sequence[str] | None = None,
         node: str | Sequence[str] | None = None,
-        files: StrPath | None = None,
+        files: StrPath | Sequence[StrPath] | None = None,
         env: Mapping[str, str] | None = None,
         seed: int = 0,
         name: str | None = None,
@@ -347,7 +348,8 @@ class Cluster:
                 command line.
             scheduler: The scheduler's command. Give `scheduler` and `node` together, instead of `source`.
             node: The node's command.
-            files: A directory with the files that the two commands need. It is sent with the job.
+            files: A directory with the files that the two commands need. It is sent with the job. A list may add names
+                in the job's directory: `".env"` sends that file, and `"!.env"` leaves it out.
             env: Environment variables for the scheduler and the nodes.
             seed: The number from which the job's random numbers are derived.
             name: The job's name. By default it is derived from `source`.
@@ -357,17 +359,18 @@ class Cluster:
             A handle to the job.
 
         Raises:
-            InvalidJob: The program cannot be found or packed, an input is missing, or the arguments are too large.
+            InvalidJob: The program cannot be found or packed, an input is missing, the arguments are too large, or
+                a `.env` would stay behind and `files` does not name it.
             TypeError: The arguments cannot be encoded as JSON.
             ValueError: `seed` or `priority` is out of range.
         """
         _check_range("seed", seed, 0, 2**64 - 1)
         arguments = {} if args is None else as_json_value(args)
-        if source is not None and scheduler is None and node is None and files is None:
-            job = _from_source(source, arguments, seed)
+        if source is not None and scheduler is None and node is None:
+            job = _from_source(source, arguments, seed, files)
         elif source is None and scheduler and node:
             scheduler, node = (each if isinstance(each, str) else list(each) for each in (scheduler, node))
-            job = definition.from_commands(scheduler, node, None if files is None else Path(files), arguments, seed)
+            job = definition.from_commands(scheduler, node, files, arguments, seed)
         else:
             raise InvalidJob("give either a source, or both scheduler and node (and optionally files)")
         return self._submit(job, env, name, priority, arguments)
@@ -395,7 +398,8 @@ class Cluster:
             env: Environment variables for all processes of the job.
             name: The job's name. By default it is derived from `source`.
             priority: The job's priority, as for `submit`.
-            options: The input and output options of `Executor.mapreduce`, such as `output_format` and `parts`.
+            options: The input and output options of `Executor.mapreduce`, such as `output_format` and `parts`, and
+                `files` as for `submit`.
 
         Returns:
             A handle to the job. Its `fetch` method downloads the output files.
@@ -425,6 +429,7 @@ class Cluster:
         inputs = [str(path) for path in paths] if job.app is not None and job.app.name in definition.FILE_APPS else []
         assignments = [f"{variable}={value}" for variable, value in (env or {}).items()]
         job = job.with_environment(assignments).with_command_files().retained(name, priority)
+        job = job.placed(is_local=self._is_local)
 
         async def submit(connection: ClusterConnection) -> str:
             async with submitted(connection, job, send_files=not self._is_local, detach=True) as job_id:
@@ -513,13 +518,15 @@ def _close(connection: BlockingConnection, stop: Callable[[], None]) -> None:
         stop()
 
 
-def _from_source(source: StrPath, arguments: Any, seed: int) -> JobDefinition:
+def _from_source(source: StrPath, arguments: Any, seed: int, files: Files) -> JobDefinition:
     """Return the job that `source` names: a bundled app, a Python file or a directory.
 
     Only a string can name an app. A `Path` always names a file or a directory.
     """
     if not isinstance(source, str) or source not in APPS:
-        return definition.from_path(os.fspath(source), arguments, seed)
+        return definition.from_path(os.fspath(source), arguments, seed, files)
+    if files is not None:
+        raise InvalidJob(f"the app {source} takes no files")
     if source == "mapreduce":
         raise InvalidJob("use submit_mapreduce() to submit a MapReduce job")
     words = arguments or []

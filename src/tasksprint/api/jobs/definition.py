@@ -18,13 +18,14 @@ import msgspec
 
 from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
-from tasksprint.api.jobs.command_files import credentials_named_by
+from tasksprint.api.jobs import job_files
+from tasksprint.api.jobs.job_files import Files, JobFiles
 from tasksprint.apps import APPS, App
 from tasksprint.basics.install_command import EXTRAS, install_command
 from tasksprint.basics.job_variables import with_variables
 from tasksprint.data.inputs.listing import InputError
 from tasksprint.storage import StorageError
-from tasksprint.storage.programs import PackedFile, content_hash, credentials_left_out, pack_files, pack_program
+from tasksprint.storage.programs import PackedFile, content_hash, pack_files, read_packed
 from tasksprint.submitter import arguments as stored_arguments
 from tasksprint.view.operations import JobSpec
 
@@ -57,6 +58,7 @@ class JobDefinition:
     # The key of the only job argument that names input files. If this is empty, any argument may name input files.
     inputs_key: str = ""
     left_out: tuple[str, ...] = ()  # The credentials in the job's directory that `program` lacks.
+    undecided: tuple[PackedFile, ...] = ()  # See `job_files`.
 
     def with_spec(self, **changes: Any) -> JobDefinition:
         """Return a copy of this job in which the given fields of `spec` are replaced."""
@@ -95,6 +97,23 @@ class JobDefinition:
         return replace(self, program=program).with_spec(
             scheduler=LAUNCHER + self.spec.scheduler, node=LAUNCHER + self.spec.node, program=program_hash(program)
         )
+
+    def with_files(self, files: JobFiles) -> JobDefinition:
+        job = replace(self, program=files.program, left_out=files.left_out, undecided=files.undecided)
+        return job.with_spec(program=program_hash(files.program))
+
+    def placed(self, *, is_local: bool) -> JobDefinition:
+        """Return a copy of this job with its `undecided` files. Raises InvalidJob if they would leave the machine."""
+        if not self.undecided:
+            return self
+        if not is_local:
+            raise job_files.refusal(self.undecided)
+        files = {each.name: each for each in (*read_packed(self.program), *self.undecided)}
+        program = pack_files([files[name] for name in sorted(files)])
+        with _reading_files():
+            read_packed(program)  # It may have become too large.
+        left_out = tuple(each for each in self.left_out if each not in files)
+        return self.with_files(JobFiles(program, left_out, self.undecided))
 
     def retained(self, name: str | None, priority: int) -> JobDefinition:
         """Return a copy of this job with the given name and priority, whose output files the cluster will retain."""
@@ -183,38 +202,33 @@ def check_path(source: str) -> None:
             raise InvalidJob(f"{source!r} is not an app ({', '.join(sorted(APPS))}), a Python file or a directory")
 
 
-def from_path(source: str, arguments: Any, seed: int) -> JobDefinition:
-    """Return the job in a directory with a tasksprint.toml, or in a Python file ("file.py" or "file.py:Scheduler")."""
+def from_path(source: str, arguments: Any, seed: int, files: Files = None) -> JobDefinition:
+    """Return the job in a directory with a tasksprint.toml, or in a Python file ("file.py" or "file.py:Scheduler").
+
+    `files` has further names in the job's directory.
+    """
     check_path(source)
     with _reading_files():
         if Path(source).is_dir():
-            return _from_directory(Path(source), arguments, seed)
+            return _from_directory(Path(source), arguments, seed, job_files.names_in(files))
         file, _, scheduler_class = source.partition(":")
-        return _from_file(Path(file), scheduler_class, arguments, seed)
+        return _from_file(Path(file), scheduler_class, arguments, seed, job_files.names_in(files))
 
 
-def _from_file(path: Path, scheduler_class: str, arguments: Any, seed: int) -> JobDefinition:
-    program = pack_program(path.parent, [path.name])
+def _from_file(path: Path, scheduler_class: str, arguments: Any, seed: int, names: list[str]) -> JobDefinition:
     scheduler = [*SDK, f"{path.name}:{scheduler_class}" if scheduler_class else path.name, "scheduler"]
     node = [*SDK, path.name, "node"]
-    spec = JobSpec(path.stem, scheduler, node, encode_arguments(arguments), seed, program_hash(program))
-    return JobDefinition(spec, program)
+    spec = JobSpec(path.stem, scheduler, node, encode_arguments(arguments), seed)
+    return JobDefinition(spec).with_files(job_files.of_modules(path.parent, [path.name], names))
 
 
-def _from_directory(path: Path, arguments: Any, seed: int) -> JobDefinition:
+def _from_directory(path: Path, arguments: Any, seed: int, names: list[str]) -> JobDefinition:
     project = _read_project(path)
     commands = [program_command(project[role], role) for role in ("scheduler", "node")]
-    program = pack_program(path, names := [*project.get("files", ["."]), *credentials_named_by(chain(*commands), path)])
+    files = job_files.of_directory(path, [*project.get("files", ["."]), *names], chain(*commands))
     merged = {**project.get("args", {}), **arguments} if isinstance(arguments, dict) else arguments
-    spec = JobSpec(
-        str(project.get("name", path.resolve().name)),
-        commands[0],
-        commands[1],
-        encode_arguments(merged),
-        seed,
-        program_hash(program),
-    )
-    return JobDefinition(spec, program, left_out=credentials_left_out(path, names))
+    name = str(project.get("name", path.resolve().name))
+    return JobDefinition(JobSpec(name, commands[0], commands[1], encode_arguments(merged), seed)).with_files(files)
 
 
 def _read_project(path: Path) -> dict[str, Any]:
@@ -248,23 +262,23 @@ def _is_word_list(value: object) -> bool:
 
 
 def from_commands(
-    scheduler: str | list[str], node: str | list[str], files: Path | None, arguments: Any, seed: int
+    scheduler: str | list[str], node: str | list[str], files: Files, arguments: Any, seed: int
 ) -> JobDefinition:
-    """Return a job that runs these two commands. `files` is a directory that is sent with the job."""
+    """Return a job that runs these two commands. `files` is a directory to send, and any further names in it."""
     commands = [program_command(scheduler, "scheduler"), program_command(node, "node")]
-    program, command_files, left_out = b"", [], tuple[str, ...]()
+    (folder, names), packed, command_files = job_files.directory_in(files), JobFiles(), []
     with _reading_files():
-        if files is not None:
-            program = pack_program(files, names := [".", *credentials_named_by(chain(*commands), files)])
-            left_out = credentials_left_out(files, names)
+        if folder is not None:
+            packed = job_files.of_directory(folder, [".", *names], chain(*commands))
+        elif names:
+            raise InvalidJob(f"--files takes the directory of the commands' files before {names[0]!r}")
         else:
             # The programs run in other working directories, so the files that they name need absolute paths.
             absolute = [[_absolute_if_file(word) for word in command] for command in commands]
             changed = [new for old, new in zip(chain(*commands), chain(*absolute), strict=True) if new != old]
             commands, command_files = absolute, [word.partition(":")[0] for word in changed]
-    args = encode_arguments(arguments)
-    spec = JobSpec("commands", commands[0], commands[1], args, seed, program_hash(program))
-    return JobDefinition(spec, program, command_files=tuple(command_files), left_out=left_out)
+    spec = JobSpec("commands", commands[0], commands[1], encode_arguments(arguments), seed)
+    return JobDefinition(spec, command_files=tuple(command_files)).with_files(packed)
 
 
 def program_command(command: str | list[str], role: str) -> list[str]:

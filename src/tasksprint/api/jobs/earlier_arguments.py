@@ -5,13 +5,18 @@ from collections.abc import Iterator
 from typing import Any
 
 from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition
+from tasksprint.api.jobs.job_files import JobFiles
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.storage.programs import pack_files, read_packed
 from tasksprint.submitter.arguments import arguments_of
 
 
 def earlier_jobs(job: JobDefinition) -> Iterator[JobDefinition]:
-    """Yield the forms that a job of `mapreduce` or `wordcount` may have had."""
+    """Yield the forms that a job may have had."""
+    if added := {each.name for each in job.undecided}:  # Before release 0.9, a local job lacked these too.
+        job = job.with_files(JobFiles(pack_files([it for it in read_packed(job.program) if it.name not in added])))
+        yield job
     if job.app is None or job.app.name not in FILE_APPS:
         return
     arguments = arguments_of(job.spec, job.program)

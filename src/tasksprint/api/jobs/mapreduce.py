@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.api.errors import InvalidJob
-from tasksprint.api.jobs.command_files import credentials_named_by, files_named_by
+from tasksprint.api.jobs import job_files
+from tasksprint.api.jobs.command_files import files_named_by
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import APPS
@@ -25,7 +26,7 @@ def mapreduce_job(
     settings: dict[str, Any] | None = None,
     mapper: str = "",
     reducer: str = "",
-    files: Path | None = None,
+    files: job_files.Files = None,
     output: str | None = None,
     destination: str = "",
     may_resume: bool = False,
@@ -42,8 +43,8 @@ def mapreduce_job(
         settings: The keyword arguments for the job's `setup` function.
         mapper: A shell command that replaces the map function.
         reducer: A shell command that replaces the reduce function.
-        files: A directory that is sent with the job. If `source` is a Python file, its path is relative to this
-            directory.
+        files: A directory that is sent with the job, and any further names in it (see `job_files`). If `source` is a
+            Python file, its path is relative to this directory.
         output: The URL of a directory in a store, to which the nodes write the output files.
         destination: The directory or URL that the caller will choose for the output later, so that it is not read.
         may_resume: Whether the job may turn out to be a stored one. If so, a reason that applies only to a new job
@@ -55,27 +56,29 @@ def mapreduce_job(
         TypeError: An option is unknown.
     """
     modules_before, refusals = set(sys.modules), list[str]()
+    folder, names = job_files.directory_in(files)
     try:
-        path = str(files / source) if files is not None and source.endswith(".py") else source
+        path = str(folder / source) if folder is not None and source.endswith(".py") else source
         job = "" if mapper else command.find_job(path)
         options |= {"output": os.fspath(output or destination), "on_refusal": refusals.append}
         arguments = command.arguments(inputs, job=job, options=settings, mapper=mapper, reducer=reducer, **options)
-        if files is not None:
-            program = pack_program(files, [".", *credentials_named_by([mapper, reducer], files)])
+        if folder is not None:
+            packed = job_files.of_directory(folder, [".", *names], [mapper, reducer])
         elif job.endswith(".py"):
             folder = Path(job).parent
-            program = pack_program(folder, [Path(job).name, *_modules_in(folder.resolve(), modules_before)])
+            modules = [Path(job).name, *_modules_in(folder.resolve(), modules_before)]
+            packed = job_files.of_modules(folder, modules, names)
         else:
-            names = [*files_named_by(mapper), *files_named_by(reducer)]
-            program = pack_program(Path(), names) if names and not job else b""
+            named = [*files_named_by(mapper), *files_named_by(reducer), *(it for it in names if it[0] != "!")]
+            packed = job_files.JobFiles(pack_program(Path(), named) if named and not job else b"")
     except (command.InputError, functions.Unusable, StorageError) as error:
         raise InvalidJob(str(error)) from None
     if refusals and not may_resume:
         raise InvalidJob(refusals[0])
     app = APPS["mapreduce"]
     spec = JobSpec(app.name if mapper else Path(source).stem, app.scheduler, app.node, b"", 0)
-    defined = JobDefinition(spec, program, app, next(iter(refusals), ""), inputs_key="inputs")
-    defined = defined.with_arguments(arguments)
+    defined = JobDefinition(spec, app=app, refusal=next(iter(refusals), ""), inputs_key="inputs")
+    defined = defined.with_files(packed).with_arguments(arguments)
     return defined if output is None else with_target(defined, os.fspath(output))
 
 

@@ -47,8 +47,9 @@ job_options = stacked(
     ),
     click.option(
         "--files",
-        type=PathArgument(exists=True, file_okay=False),
-        help="A directory with JOB, or with files that the commands need.",
+        type=PathArgument(),
+        multiple=True,
+        help="A directory with JOB, or with the commands' files. Also .env to send that file, or !.env not to.",
     ),
     click.option(
         "--set",

@@ -92,7 +92,7 @@ def _job(what: str, arguments: str | None) -> Any:
 
     if what in APPS and arguments is None:
         arguments = "null"
-    return parse_job(what, args=arguments)
+    return parse_job(what, args=arguments).placed(is_local=True)
 
 
 def _has_node(path: Path) -> bool:

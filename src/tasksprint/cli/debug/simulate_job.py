@@ -138,6 +138,7 @@ def load_programs(job_options: JobOptions) -> Iterator[tuple[SdkPrograms, Job]]:
     from tasksprint.storage.programs import unpack_program
 
     job = parse_job(job_options.what, job_options.words, args=job_options.args, seed=job_options.job_seed)
+    job = job.placed(is_local=True)
     scheduler, node = python_program(job.spec.scheduler), python_program(job.spec.node)
     path = list(sys.path)
     with temporary_folder() as directory, contextlib.chdir(directory if job.program else os.curdir):

@@ -23,7 +23,7 @@ def parse_job(
     *,
     scheduler: str | None = None,
     node: str | None = None,
-    files: Path | None = None,
+    files: Sequence[Path] = (),
     args: str | None = None,
     seed: int = 0,
     variables: Sequence[str] = (),
@@ -50,7 +50,7 @@ def parse_job(
     else:
         # Check the path first, so that a misspelled app name is reported as such, and not as invalid arguments.
         definition.check_path(what)
-        job = definition.from_path(what, with_absolute_paths(_parse_arguments(words, args)), seed)
+        job = definition.from_path(what, with_absolute_paths(_parse_arguments(words, args)), seed, files)
     return job.with_environment([variable(each) for each in variables])
 
 

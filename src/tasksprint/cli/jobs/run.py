@@ -42,8 +42,9 @@ job_options = stacked(
     click.option("--node", metavar="CMD", help="The command that starts a node. Requires --scheduler."),
     click.option(
         "--files",
-        type=PathArgument(exists=True, file_okay=False),
-        help="A directory with the files that the two commands need.",
+        type=PathArgument(),
+        multiple=True,
+        help="A directory with the files that the two commands need. Also .env to send that file, or !.env not to.",
     ),
     click.option("--args", metavar="JSON", help="The job's arguments as JSON, instead of name=value pairs."),
     click.option(
@@ -151,7 +152,7 @@ def run(
 
 def run_and_show(job: JobDefinition, output: Path | str | None, cluster: dict[str, Any], *, dashboard: bool) -> None:
     """Run a job on a new local cluster, save its output files and print its result."""
-    job = with_output(job, output)
+    job = with_output(job, output).placed(is_local=True)
     target = output_folder(job.spec.name, output)
     on_end = functools.partial(show_result, app=job.app, target=target, totals=input_totals(job))
     if uses_store(job):

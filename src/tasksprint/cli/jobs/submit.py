@@ -73,7 +73,7 @@ def submit(
 
 def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | str | None, detach: bool) -> None:
     """Submit a job, and then either print its id (`detach`) or follow it to its end."""
-    job, target = with_output(job, output), output_folder(job.spec.name, output)
+    job, target = with_output(job, output).placed(is_local=False), output_folder(job.spec.name, output)
     if job.refusal:
         raise Failure(job.refusal, 2)
 
