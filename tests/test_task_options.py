@@ -99,7 +99,7 @@ def test_the_javascript_sdk_passes_every_option_on(left_out):
 @each_combination
 def test_the_executor_passes_every_option_on(left_out):
     options = call_options.updated(call_options.DEFAULTS, GIVEN | left_out)
-    part = SimpleNamespace(blob="")
+    part = SimpleNamespace(blob="", variables=dict)
     request = SimpleNamespace(
         options=options, inputs={}, function=part, arguments=part, context=part, table=part, stays=False,
         identity="v1", cache_keys={None: ("v1", "")}, crash_retries=0, checkpoint=None, setup=None,

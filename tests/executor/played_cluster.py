@@ -40,7 +40,7 @@ def answer_for(outcome):
 class Log:
     """What the session uses of `CallerJob` and of its connection."""
 
-    job_id, has_history, running, names, identity = "job", True, (), (), None
+    job_id, has_history, running, names, identity = "job", True, (), (), SimpleNamespace(secret=b"secret")
 
     def __init__(self):
         self.next_task, self.restart_listeners, self.results = 1, [], SimpleNamespace()
