@@ -224,6 +224,9 @@ class Call[T](LightFuture[T]):
             if self.is_kept:
                 return self.owner.kept_result(self, timeout)  # type: ignore[no-any-return]
             return self._result if self.has_value else super().result(timeout)  # type: ignore[return-value]
+        except BaseException as error:
+            self.owner.on_read(error)
+            raise
         finally:
             del self  # The traceback of the call's exception would otherwise form a reference cycle with the future.
 

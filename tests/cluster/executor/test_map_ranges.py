@@ -81,7 +81,16 @@ def outcomes(executor, function, *iterables):
     submitter = executor._submission.submitter(function, None, None)
     with held_back(executor):
         items = [submitter.submit(each) for each in zip(*iterables, strict=True)]
-    return [item.exception(TIMEOUT_S) or item.result() for item in items]
+    return list(map(outcome, items))
+
+
+def outcome(item):
+    try:
+        return item.result(TIMEOUT_S)
+    except BaseException as error:
+        if error is not item.exception(0):
+            raise
+        return error
 
 
 def logged(folder, function):

@@ -15,6 +15,7 @@ from tests.cluster.isolated import isolated_cluster
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import CallFailed, Executor, Pool
+from tasksprint.executor.runtime.unread_failures import KEPT
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +60,16 @@ def test_waiting_for_a_future_or_showing_it_does_not_tell_the_cause(call):
     wait([ex.submit(*call)], TIMEOUT_S, FIRST_EXCEPTION)
     with pytest.raises(CallFailed, match="no number"):
         ex.shutdown()
+
+
+@pytest.mark.parametrize("how", ["submit", "map", "last of many"])
+def test_an_exception_is_read_even_if_its_traceback_is_cleared(how):
+    with Executor(1) as ex:
+        futures = [ex.submit(id, Unloadable()) for _ in range({"submit": 1, "map": 0}.get(how, KEPT + 1))]
+        wait(futures, TIMEOUT_S)
+        with pytest.raises(CallFailed) as caught:
+            futures[-1].result() if futures else list(ex.map(id, [Unloadable()]))
+        caught.value.with_traceback(None)  # `unittest` does this.
 
 
 def test_an_error_callback_tells_the_cause():

@@ -67,7 +67,7 @@ class CallQueue:
         if len(self._paces) > GROUPS_KEPT:
             self._paces.clear()
         pace = self._paces.setdefault(name, Pace(has_futures=False))
-        return ItemGroup(name, pace, self._open.counter.tally(name), on_done)
+        return ItemGroup(self._open.owner, name, pace, self._open.counter.tally(name), on_done)
 
     def submit(self, item: Item) -> None:
         with self._thread.lock:
@@ -121,7 +121,8 @@ class CallQueue:
     def _new_group(self, name: str) -> ItemGroup:
         if len(self._groups) > GROUPS_KEPT:
             self._groups.clear()
-        group = self._groups[name] = ItemGroup(name, Pace(has_futures=True), self._open.counter.tally(name), None)
+        tally = self._open.counter.tally(name)
+        group = self._groups[name] = ItemGroup(self._open.owner, name, Pace(has_futures=True), tally, None)
         return group
 
     def _add_incoming(self) -> None:

@@ -35,8 +35,10 @@ def setup_of(request: CallRequest) -> tuple[Any, ...] | None:
 class ItemGroup:
     """What the items of one `map` share, or else the futures of one function."""
 
-    def __init__(self, name: str, pace: Pace, tally: Tally, on_done: Callable[[Sequence[Any]], None] | None) -> None:
-        self.name, self.pace, self.tally, self.on_done = name, pace, tally, on_done
+    def __init__(
+        self, owner: CallOwner, name: str, pace: Pace, tally: Tally, on_done: Callable[[Sequence[Any]], None] | None
+    ) -> None:
+        self.owner, self.name, self.pace, self.tally, self.on_done = owner, name, pace, tally, on_done
         self.changed = threading.Condition()  # It is notified whenever some of the items have ended.
         self.is_cancelled = False  # Any thread may set this.
 
@@ -81,6 +83,7 @@ class Item:
         if self.value is PENDING:
             self._wait(timeout)
         if self.error is not None:
+            self.group.owner.on_read(self.error)
             raise self.error
         return self.value
 

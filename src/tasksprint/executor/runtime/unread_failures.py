@@ -37,8 +37,10 @@ class UnreadFailures:
             unreported[self] = None
 
     def on_read(self, error: BaseException | None) -> None:
-        """Note that the script has got an exception in another way than by having it raised."""
-        self.is_seen |= any(error is each for each, _, _ in self._failures)
+        """Note that the script gets an exception. A new traceback shows that too, unless the script has cleared it."""
+        is_full = len(self._failures) >= KEPT  # The exception may then be one of those that were not kept.
+        if any(error is each or (is_full and type(error) is type(each)) for each, _, _ in self._failures):
+            self.is_seen = True
 
     def forget(self, error: BaseException | None) -> None:
         """Remove the failure of a call that runs again."""
