@@ -199,7 +199,6 @@ def test_a_value_that_a_format_cannot_hold_is_rejected_with_its_key(form, fine, 
         ("jsonl", ("a", math.nan), b'["a", NaN]\n'),
         ("jsonl", ("a", {"x": [-math.inf]}), b'["a", {"x": [-Infinity]}]\n'),
         ("csv", ("a", b"x"), b"a,b'x'\r\n"),
-        ("text", ("a\tb", 1), b"a\tb\t1\n"),
         ("text", ("a\nb", None), b"a\nb\n"),
         ("text", ("a", "b\nc"), b"a\tb\nc\n"),
     ],
@@ -210,7 +209,7 @@ def test_what_release_0_2_wrote_is_written_with_one_warning(form, pair, text):
     assert files == [text * 2]
 
 
-@pytest.mark.parametrize("pair", [("a\tb", 1), ("a\nb", None), ("a", "b\nc"), ("a", "b\r"), ("\ufeffa", "b")])
+@pytest.mark.parametrize("pair", [("a\tb", "\r"), ("a\nb", None), ("a", "b\nc"), ("a", "b\r"), ("\ufeffa", "b")])
 @pytest.mark.parametrize("end", ["", "sort_outputs = True"], ids=["map only", "merged"])
 def test_text_that_reads_back_differently_fails_unless_text_was_chosen(run, tmp_path, pair, end):
     job, path = f"def map(line):\n    yield {pair!r}\n{end}", saved(tmp_path / "in.txt", "x\n")
@@ -218,6 +217,12 @@ def test_text_that_reads_back_differently_fails_unless_text_was_chosen(run, tmp_
     assert f"the key {pair[0]!r} is refused" in error and "--output-format text" in error
     values, files = run(job, path, output_format="text")
     assert files == ["\t".join(str(each) for each in pair if each).encode() + b"\n"] and values["warnings"]
+
+
+@pytest.mark.parametrize("end", ["", "def reduce(key, ones):\n    yield key, sum(ones)", "sort_outputs = True"])
+def test_lines_with_tabs_may_be_keys(run, tmp_path, end):
+    values, files = run(f"def map(line):\n    yield line, 1\n{end}", saved(tmp_path / "in.txt", "a\tb\nc\td\te\n"))
+    assert files == [b"a\tb\t1\nc\td\te\t1\n"] and not values.get("warnings")
 
 
 def test_a_carriage_return_or_u_feff_that_reads_back_needs_no_warning(run, tmp_path):

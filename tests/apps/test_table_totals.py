@@ -33,6 +33,10 @@ def total_of(tables):
     return next(iter(tables.aggregate(total=("cents", "sum"))))["total"]
 
 
+def as_one_group(table):
+    return table.set_column(0, "city", [["all"] * len(table)])
+
+
 def cities(table):
     return table.filter(pyarrow.compute.not_equal(table["city"], "Total"))
 
@@ -44,7 +48,7 @@ def test_a_job_with_reduce_fails_until_the_row_is_dropped_or_kept(run, sales):
 
 
 def test_the_aggregates_of_a_collection_fail(read, sales):
-    tables = read(sales).map_tables(unchanged)
+    tables = read(sales).map_tables(as_one_group)
     for result in read(sales).aggregate(rows=(None, "count")), tables.reduce_by_key(operator.add):
         with pytest.raises(AssertionError, match=REFUSAL):
             list(result)
@@ -137,3 +141,70 @@ def test_a_join_fails_only_if_both_sides_have_the_row(read, tmp_path, sales):
     assert total_of(read(sales).join(read(str(saved(tmp_path / "a.csv", people))), on="city")) == 1000
     with pytest.raises(AssertionError, match=REFUSAL):
         total_of(read(sales).join(read(str(saved(tmp_path / "b.csv", people + "Total,3\n"))), on="city"))
+
+
+SUM = "def reduce(key, values):\n    yield key, sum(values)\n"
+MAPS = {  # Each has the key `KEY(row)`.
+    "map": "def map(row):\n    yield KEY(row), int(row['cents'])\n",
+    "batch": "def map_batch(rows):\n    return [(KEY(row), int(row['cents'])) for row in rows]\n",
+    "table": "def map_table(table):\n    return [(KEY(row), row['cents']) for row in table.to_pylist()]\n",
+}
+
+
+def own_job(kind, key):
+    return f"KEY = lambda row: {key}\n{MAPS[kind]}{SUM}combine = reduce\n"
+
+
+@pytest.mark.parametrize("kind", MAPS)
+@pytest.mark.parametrize("split_bytes", [500, 5000])
+def test_a_total_fails_a_job_only_if_it_shares_a_key(run, sales, kind, split_bytes):
+    everything, by_city = own_job(kind, "'all'"), own_job(kind, "row['city']")
+    assert REFUSAL in failure(run, everything, sales, split_bytes=split_bytes)
+    assert lines_of(run(everything, sales, split_bytes=split_bytes, total_row="drop")[1]) == ["all\t1000"]
+    values, files = run(by_city, sales, split_bytes=split_bytes, parts=3)
+    assert sorted(lines_of(files)) == ["Lima\t700", "Oslo\t300", "Total\t1000"] and not values.get("warnings")
+
+
+@pytest.mark.parametrize("kind", MAPS)
+@pytest.mark.parametrize("split_bytes", [100, 5000])
+def test_the_rows_of_other_files_count_but_not_their_totals(run, tmp_path, sales, kind, split_bytes):
+    job = own_job(kind, "row['city']")
+    same = str(saved(tmp_path / "more.csv", SALES))
+    assert "Total\t2000" in lines_of(run(job, sales, same, split_bytes=split_bytes)[1])
+    company = str(saved(tmp_path / "oil.csv", "city,cents\nTotal,1\nShell,2\n"))
+    assert REFUSAL in failure(run, job, company, sales, split_bytes=split_bytes, parts=3)
+
+
+def test_a_total_is_found_in_a_group_whose_maximum_it_is(run, sales):
+    assert REFUSAL in failure(run, own_job("map", "'all'").replace("sum(", "max("), sales)
+
+
+@pytest.mark.parametrize("key", ["1.0 if row['city'] == 'Total' else 1", "(float('nan'), 1)"])
+def test_keys_are_compared_as_in_the_shuffle(run, sales, key):
+    assert REFUSAL in failure(run, own_job("map", key), sales)
+
+
+def test_a_group_of_totals_may_be_sorted_but_not_aggregated_again(read, sales):
+    tables = read(sales, split_bytes=500).aggregate("city", cents=("cents", "sum"))
+    assert [each["cents"] for each in tables.sort(operator.itemgetter("cents"))] == [300, 700, 1000]
+    rows = read(sales).count_by(operator.itemgetter("city"))
+    assert dict(rows) == {"Oslo": 100, "Lima": 100, "Total": 1}
+    for again in tables.aggregate(cents=("cents", "sum")), rows.count_by(len):
+        with pytest.raises(AssertionError, match=REFUSAL):
+            list(again)
+
+
+def test_a_total_with_an_empty_key_is_refused_if_a_row_lacks_that_key_too(read, tmp_path, sales):
+    path = saved(tmp_path / "a.csv", "city,kind,cents\nOslo,,3\n" + "Lima,a,1\n" * 50 + "Total,,53\n")
+    with pytest.raises(AssertionError, match="labelled 'Total'"):
+        list(read(str(path), split_bytes=100).aggregate("kind", cents=("cents", "sum")))
+
+
+@pytest.mark.parametrize("kind", ["map", "batch"])
+def test_a_total_that_is_skipped_as_a_bad_record_does_no_harm(run, sales, kind):
+    job = own_job(kind, "{'Oslo': 'all', 'Lima': 'all'}[row['city']]")
+    assert lines_of(run(job, sales, skip=1)[1]) == ["all\t1000"]
+
+
+def test_the_bundled_sort_keeps_the_row(run, sales):
+    assert len(lines_of(run("sort", sales)[1])) == 202

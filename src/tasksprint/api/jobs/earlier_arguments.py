@@ -29,11 +29,22 @@ def earlier_jobs(job: JobDefinition) -> Iterator[JobDefinition]:
 
 
 def _earlier_arguments(arguments: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    yield (of_0_7 := _of_0_7(arguments))
+    yield (of_0_8 := _of_0_8(arguments))
+    yield (of_0_7 := _of_0_7(of_0_8))
     for skip_binary in (False, True):  # This was set if an input was a directory or a pattern.
         of_0_6 = _of_0_6(of_0_7, skip_binary)
         of_0_3 = of_0_6 | ({"job": _without(of_0_6["job"], "shapes")} if "job" in of_0_6 else {})
         yield from (of_0_6, of_0_3, _without(of_0_3, "io"))
+
+
+def _of_0_8(arguments: dict[str, Any]) -> dict[str, Any]:
+    if "job" not in arguments:
+        return arguments
+    reads = [each if each.get("schema") else _without(each, "total_row") for each in arguments["io"]["read"]]
+    job = _without(arguments["job"], "groups_totals")
+    job = job if any(each.get("total_row") == "check" for each in reads) else _without(job, "is_join")
+    is_uniform = all(each == reads[0] for each in reads)
+    return arguments | {"job": job, "io": arguments["io"] | {"read": reads[:1] if is_uniform else reads}}
 
 
 def _of_0_7(arguments: dict[str, Any]) -> dict[str, Any]:

@@ -152,7 +152,23 @@ class MapBuffer:
         return self._merged[1].read()
 
 
-def parts_of(pieces: Sequence[File], places: range, together: int, folder: Path) -> list[tuple[Buffer, ...]]:
+def add_note(path: Path, together: int, note: bytes) -> None:
+    """Put a note between the records and the index of a map output file."""
+    with path.open("r+b") as file:
+        start = file.seek(-8 * (together + 1), os.SEEK_END)
+        index = file.read()
+        file.seek(start)
+        file.write(note + index)
+
+
+def note_of(piece: File, together: int) -> bytes:
+    with open(piece, "rb", buffering=0) as file:
+        index = file.seek(0, os.SEEK_END) - 8 * (together + 1)
+        (end,) = struct.unpack("<Q", os.pread(file.fileno(), 8, index + 8 * together))
+        return os.pread(file.fileno(), index - end, end)
+
+
+def parts_of(pieces: Sequence[File | Path], places: range, together: int, folder: Path) -> list[tuple[Buffer, ...]]:
     """For each part number in `places`, return that part's records from every map output file.
 
     `together` is the number of parts in each file.
@@ -183,7 +199,7 @@ def _mapped_and_removed(path: Path) -> memoryview:
     return data
 
 
-def _parts_of(piece: File, places: range, together: int, read_limit: int) -> list[memoryview]:
+def _parts_of(piece: File | Path, places: range, together: int, read_limit: int) -> list[memoryview]:
     """Return some parts of a map output file, using the index at its end.
 
     The parts are read if they total less than `read_limit` bytes. Otherwise the file is memory-mapped.

@@ -153,9 +153,12 @@ def arguments(
     elif any(read.missing for read in reads):
         raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
     wishes = [(reading | own).get("total_row") for own in owns or [{}] * len(paths)]
-    reads = _with_total_rows(inputs, reads, wishes, stages, is_collection=bool(sides))
-    if any(read.total_row == "check" for read in reads) and (stages[0].join or any(side for side, _ in sides)):
-        described["is_join"] = True
+    reads = _with_total_rows(inputs, reads, wishes, stages, is_shipped=bool(name))
+    if any(read.total_row == "check" for read in reads):
+        if stages[0].join or any(side for side, _ in sides):
+            described["is_join"] = True
+        elif stages[0].reduce and not any(each.reduce and not each.keeps_items for each in stages[1:]):
+            described["groups_totals"] = True  # See `total_rows`.
     write = {"header": output_header, "escape_formulas": escape_formulas}
     if job and output_format == "text" and not has_chosen_format:
         write["is_default_text"] = True
@@ -227,7 +230,7 @@ def _forms(listing: list[Any], read: ReadOptions) -> set[str]:
 
 
 def _with_total_rows(
-    inputs: list[Any], reads: list[ReadOptions], wishes: list[str | None], stages: list[Stage], *, is_collection: bool
+    inputs: list[Any], reads: list[ReadOptions], wishes: list[str | None], stages: list[Stage], *, is_shipped: bool
 ) -> list[ReadOptions]:
     """Return read options that make an aggregate look for total rows, in the inputs for which the user has no wish."""
 
@@ -236,11 +239,12 @@ def _with_total_rows(
             read.format_of(path) in TABLE_TEXT_FORMATS or without_query(path).lower().endswith(".zip")
             for path, _ in _files([listing], [read])
         )
-        return bool(read.schema) or (is_collection and any(is_csv))
+        return bool(read.schema) or (has_rows and any(is_csv))
 
+    has_rows = bool(stages) and not (is_shipped or stages[0].blocks)
     applies = list(map(may_have_one, inputs, reads))
     if "drop" in wishes and "drop" not in compress(wishes, applies):
-        raise InputError("--total-row is an option for tables, and for CSV rows in a collection: filter other items")
+        raise InputError("--total-row is an option for tables, and for CSV rows in your own functions: filter others")
     aggregates = any(stage.reduce for stage in stages)
     return [
         read._replace(total_row="check") if aggregates and may and not wish else read

@@ -75,6 +75,10 @@ class Stage:
     tables: bool = False  # True if `map` takes an Arrow table.
     columns: Any = None  # The columns of those tables, as the job gives them.
     refusal: str = ""  # Why no new job may have this stage. A stored job still runs it.
+    # Only collections set these, for `total_rows`: whether `reduce` aggregates nothing, and the user's keys among the
+    # values of a key that is only a bucket.
+    keeps_items: bool = False
+    keys_in: Callable[[Iterable[Any]], Iterable[Any]] | None = None
 
     @property
     def reduces(self) -> bool:
@@ -216,6 +220,8 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         tables=table is not None,
         columns=getattr(namespace, "columns", None),
         refusal=refusal,
+        keeps_items=getattr(namespace, "_tasksprint_keeps_items", False),
+        keys_in=getattr(namespace, "_tasksprint_keys_in", None),
     )
     if isinstance(stage.map, Columns):
         _check_columns(stage.map, what)

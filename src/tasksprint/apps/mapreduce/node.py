@@ -8,6 +8,7 @@ an empty file is replaced by None. A *share* is the portion of the input that on
 A full disk, a lack of memory or an error in `combine` is not a bad record, and causes a retry of the task instead.
 """
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import groupby
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.mapreduce import functions, join_keys, programs, tables, total_rows
-from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, parts_of
+from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, add_note, note_of, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
 from tasksprint.apps.mapreduce.naming import output_name
 from tasksprint.apps.mapreduce.output_parts import OutputParts
@@ -33,7 +34,7 @@ from tasksprint.data.inputs.parquet import arrow
 from tasksprint.data.inputs.plan import Range
 from tasksprint.data.inputs.ranges import shown_path
 from tasksprint.data.inputs.shape import shape_of
-from tasksprint.data.inputs.total_rows import row_blocks
+from tasksprint.data.inputs.total_rows import TotalRow, row_blocks
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, machine_faults, task
@@ -52,8 +53,6 @@ class MapReduceCancelled(Exception):
 @cache
 def loaded(file: str, options: str) -> list[Stage]:
     """Load and cache the stages of a job. `options` is JSON text, because a cache key must be hashable."""
-    import json
-
     return functions.load(file, json.loads(options))
 
 
@@ -122,7 +121,12 @@ class MapReduceNode(Node):
                 collected.add_lines(lines.replace(b"\r\n", b"\n") if b"\r" in lines else lines, code.map)
         else:
             skipped = self._map(collected, code, job, self._blocks(code, job, share, inputs))
-        names = collected.finish(together)
+        names = list(collected.finish(together))
+        if task_state().totals:
+            del collected
+            note = json.dumps(self._keys_of_totals(code, job, share)).encode()
+            for name in filter(None, names):
+                add_note(self.folder / name, together, note)
         pieces = {f"parts-{number}": name and File(name) for number, name in enumerate(names)}
         return {**pieces, **self._report(write, skipped)}
 
@@ -172,8 +176,12 @@ class MapReduceNode(Node):
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         inputs = [number for number, count in enumerate(maps) for _ in range(count)]
         found = [number for number, piece in zip(inputs, pieces, strict=False) if piece is not None]
-        parts = parts_of([piece for piece in pieces if piece is not None], range(*places), together, self.folder)
-        for place, part in enumerate(parts, places[0]):
+        files = [piece for piece in pieces if piece is not None]
+        may_have_totals = not stage and job.get("groups_totals")
+        noted = [json.loads(note_of(each, together) or "{}") for each in files if may_have_totals]
+        for place, part in enumerate(parts_of(files, range(*places), together, self.folder), places[0]):
+            if any(noted):
+                total_rows.check_part(part, noted, self._code(job, stage))
             if job["reducer"]:
                 with outputs.open_file(place) as file:
                     programs.run(job["reducer"], iter(Merger(part).lines, b""), file.write)
@@ -294,8 +302,10 @@ class MapReduceNode(Node):
                 self.log(f"skipped {message}")
             function, start, items = mapping(source), 0, block.items
             task_state().stored = block.stored
-            if block.total_row and total_rows.is_counted(function, block.total_row.item):
-                self._refuse_total_row(job, source, block.total_row.refusal)
+            if total := block.total_row:
+                total = total._replace(item=[total.item]) if code.batch else total
+                if total_rows.is_counted(function, total, may_skip=job["skip"] > 0):
+                    self._note_total_row(job, source, total)
             if code.batch and items:
                 items = [items]
             while start < len(items):
@@ -322,11 +332,34 @@ class MapReduceNode(Node):
             self._report_progress(block.read)
         return skipped
 
-    def _refuse_total_row(self, job: dict[str, Any], source: Source, refusal: str) -> None:
-        """Fail now, or in a join leave the decision to the last task, which knows all sides."""
-        if not job.get("is_join") or not (shape := shape_of(job, source.input)):
-            raise TaskFailed(refusal)
-        task_state().total_rows.setdefault(shape.first_input, refusal)
+    def _note_total_row(self, job: dict[str, Any], source: Source, total: TotalRow) -> None:
+        """Fail now, unless the keys decide, or in a join the last task, which knows all sides."""
+        if job.get("is_join") and (shape := shape_of(job, source.input)):
+            task_state().total_rows.setdefault(shape.first_input, total.refusal)
+        elif job.get("groups_totals") and not total.has_subtotals:
+            task_state().totals[source] = total
+        else:
+            raise TaskFailed(total.refusal)
+
+    def _keys_of_totals(self, code: Stage, job: dict[str, Any], share: dict[str, Any]) -> total_rows.Keys:
+        """Return the keys of this task's total rows. Fail if another of its rows has one of them."""
+        keys_from = partial(total_rows.keys_from, stage=code, folder=self.folder, memory=job["memory"])
+        totals, keys = task_state().totals, dict[str, str]()
+        for source, total in totals.items():
+            feed = partial(MapBuffer.feed, function=code.mapping(source), items=[total.item], start=0, whole=False)
+            keys = dict.fromkeys(keys_from(feed), total.refusal) | keys
+
+        def without_totals() -> Share:
+            numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
+            for listed, number in zip(share["ranges"], numbers, strict=True):
+                wish = "drop" if Source(shown_path(listed[0]), number) in totals else "keep"
+                one = {"ranges": [listed], "input": number, "read": share["read"] | {"total_row": wish}}
+                for source, block in self._blocks(code, job, one, ()):
+                    block.read = 0  # The progress has counted these bytes.
+                    yield source, block
+
+        total_rows.refuse_shared(keys, keys_from(lambda into: self._map(into, code, job, without_totals())))
+        return keys
 
     def _map_file(
         self, into: PairSink, function: Callable[[Any], Pairs], source: Source, blocks: Iterable[Block]

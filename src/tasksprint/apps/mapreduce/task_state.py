@@ -19,6 +19,7 @@ class TaskState:
     header: Sequence[str] = ()  # The columns of the latest table for the output, which may have had no rows.
     stored: Any = None  # The `Block.stored` of the block that is being mapped.
     total_rows: dict[int, str] = field(default_factory=dict)  # For the sides of a join that have one, the refusal.
+    totals: dict[Any, Any] = field(default_factory=dict)  # By `Source`, each `TotalRow` whose keys must be compared.
 
     def refuse(self, message: str) -> None:
         """Fail the job, whose result would be wrong. Legacy: one from before release 0.7 finishes with a warning."""

@@ -126,7 +126,7 @@ class Output:
 
 
 class TextOutput(Output):
-    """Lines of `key TAB value`. The first tab ends the key, so only a value may contain more tabs."""
+    """Lines of `key TAB value`. Both may contain further tabs, as the lines that `uniq -c` counts may."""
 
     def __init__(self, file: IO[bytes], options: WriteOptions, warn: Warn) -> None:
         super().__init__(file)
@@ -162,9 +162,7 @@ class TextOutput(Output):
     def _explain(self, key: Any, value: Any) -> None:
         if "\n" in f"{key}{value}":
             self._object(key, "a pair with a line break reads back as several lines")
-        elif value is not None and "\t" in f"{key}":
-            self._object(key, "a key with a tab reads back only up to that tab")
-        else:
+        elif f"{key if value is None else value}".endswith("\r"):
             self._object(key, "lines that end with CR read back without it")
 
     def _object(self, key: Any, reason: str) -> None:

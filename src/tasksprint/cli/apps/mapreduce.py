@@ -101,7 +101,7 @@ job_options = stacked(
     click.option(
         "--total-row",
         type=click.Choice(["drop", "keep"]),
-        help="Whether map_table gets a last row of totals in CSV input.  [default: fail if reduce would count it]",
+        help="Whether your function gets a last row of totals in CSV input.  [default: fail if reduce would count it]",
     ),
     click.option(
         "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."

@@ -53,6 +53,7 @@ class TotalRow(NamedTuple):
 
     item: Any  # The row, or a table with only this row.
     refusal: str
+    has_subtotals: bool = False
 
 
 class LastRow:
@@ -95,7 +96,7 @@ class LastRow:
             way = "use --total-row drop, or to count it like any other, --total-row keep"
             self.total = TotalRow(dict(tail[-count]), f"{about}, the sum of the rows above: {way}")
         elif kind == WITH_SUBTOTALS and wish == "check":
-            self.total = TotalRow(dict(tail[-count]), f"{about}, and has subtotals: {FILTER_ADVICE}")
+            self.total = TotalRow(dict(tail[-count]), f"{about}, and has subtotals: {FILTER_ADVICE}", True)
         elif kind != SUM and wish == "drop":
             why = "because it is not the sum of the rows above"
             raise TaskFailed(f"{about}, which --total-row does not drop, {why}: {FILTER_ADVICE}")

@@ -81,6 +81,11 @@ class Aggregate:
         table = pyarrow.Table.from_arrays([*columns[: len(self.keys)], *results.values()], [*self.keys, *results])
         yield table if len(table) else table.schema
 
+    def keys_in(self, values: Iterable[bytes]) -> Iterator[tuple[Any, ...]]:
+        """Yield the keys of the groups in a bucket's partial results."""
+        for table in map(unpacked, values):
+            yield from zip(*(each.to_pylist() for each in table.columns[: len(self.keys) or 1]), strict=True)
+
     def _partials(self) -> list[tuple[str | None, str]]:
         return list(dict.fromkeys((column, each) for _, column, name in self.results for each in PARTIALS[name]))
 

@@ -27,6 +27,7 @@ AGGREGATES = ("sum", "count", "min", "max", "mean")
 Items = Iterable[Any]
 Records = Iterable[tuple[Any, Any]]
 Verb = Callable[[Items], Items]
+FOR_TOTAL_ROWS = ("keeps_items", "keys_in")  # The attributes of a gathering that become those of its `Stage`.
 
 
 class Gathering(Protocol):
@@ -548,6 +549,7 @@ class Collection:
         stages = [SimpleNamespace()] if not self._stages else []
         for number, (gathering, verbs) in enumerate(self._stages, 1):
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
+            more |= {f"_tasksprint_{it}": getattr(gathering, it) for it in FOR_TOTAL_ROWS if hasattr(gathering, it)}
             reduce = partial(
                 reduced, gathering, linked(verbs, gatherings[number], number, form, outlines), following[number]
             )
