@@ -35,7 +35,8 @@ def test_a_total_row_is_dropped_although_its_label_is_not_read(tmp_path, text, s
     "cells",
     [
         "0.1|0.2|0.3", "9,5|1.200,25|1.209,75", "$1,000.50|($0.50)|$7.00|$1,007.00", "33%|33%|33%|100%",
-        "0.33|0.33|0.33|1.00", "5|-5|0", "5|NA||7|12", "300|300",
+        "0.33|0.33|0.33|1.00", "5|-5|0", "5|NA||7|12", "300|300", "1.3005E+03|4.5E+02|1.7505E+03", "1,5e-2|2,5e-2|4e-2",
+        "\uff11\uff0e\uff15|2.25|3.75",
     ],
 )  # fmt: skip
 def test_the_sum_may_be_in_any_column_and_notation(tmp_path, cells):

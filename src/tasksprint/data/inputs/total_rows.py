@@ -11,6 +11,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
@@ -41,6 +42,8 @@ _is_grand = re.compile(r"(?i)grand|gesamt|g[eé]n[eé]ral").search
 _is_amount = re.compile(r"\W*[^\W\d]{0,3}\W*\d[\d\W]*([eE][-+]?\d+|[^\W\d]*)\W*").fullmatch
 _starts_note = re.compile(r"[^\W\d]+: +\S").match
 _is_number = re.compile(r"-?(\d+\.?\d*|\.\d+)").fullmatch
+_has_exponent = re.compile(r" *[-+]?\d+([.,]\d+)?[eE][-+]?\d{1,2} *").fullmatch
+_PLAIN = str.maketrans("(\u2212\uff0d\uff0e\uff0c", "---.,")  # The last three are full-width forms.
 _NOT_OF_NUMBER = {mark: re.compile(rf"[^-\d{mark}]+") for mark in ".,"}
 
 Row = Mapping[str, str | None]
@@ -248,4 +251,6 @@ def _numbers(cells: Cells, mark: str) -> list[float]:
 
 def _bare(cell: str, mark: str) -> str:
     """Remove currencies, units and separators of thousands. Accountants put a negative amount into parentheses."""
-    return _NOT_OF_NUMBER[mark].sub("", cell.replace("(", "-").replace("\u2212", "-")).replace(mark, ".")
+    if _has_exponent(cell := cell.translate(_PLAIN)):
+        return f"{Decimal(cell.replace(',', '.')):f}"
+    return _NOT_OF_NUMBER[mark].sub("", cell).replace(mark, ".")
