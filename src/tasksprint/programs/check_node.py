@@ -30,7 +30,7 @@ class NodeProbe:
         self.protocol = NodeProtocol()
 
     async def begin(self, *, extra: bytes = b"") -> Ready:
-        hello = node_protocol.hello("0" * 32, str(self._folder), 0)
+        hello = node_protocol.hello("0" * 32, str(self._folder), 0, 1)
         self._probe.say(hello.replace(b"}\n", extra + b"}\n"))
         while True:
             message = await self.message()

@@ -28,7 +28,7 @@ class JobFiles(NamedTuple):
 
 
 def names_in(files: Files) -> list[str]:
-    return [] if files is None else list(map(os.fspath, [files] if isinstance(files, str | os.PathLike) else files))
+    return [os.fspath(each) for each in ([files] if isinstance(files, str | os.PathLike) else files or ())]
 
 
 def directory_in(files: Files) -> tuple[Path | None, list[str]]:
