@@ -37,7 +37,7 @@ def test_a_sandboxed_program_sees_no_keys_and_no_other_process(
         pytest.skip("bubblewrap is not installed")
     owner, home, secret = tmp_path / "client", tmp_path / "home", tmp_path / "secret"
     # A path outside the temporary directory, which stays writable.
-    elsewhere = Path.home() / f".tasksprint-written-{kind}"
+    elsewhere = Path(f"/var/tmp/tasksprint-written-{kind}-{os.getpid()}")
     folder = owner / "jobs" / "one" / "work"
     for each in (folder, home, owner / "jobs" / "other", owner / "results"):
         each.mkdir(parents=True)
