@@ -6,23 +6,27 @@ from pathlib import Path
 
 import pytest
 
-from tasksprint.observer import places, system_calls
+from tasksprint.observer import interruptions, places, system_calls
 
-HEADERS = {"x86_64": "x86_64-linux-gnu/asm/unistd_64.h", "aarch64": "asm-generic/unistd.h"}
+HEADERS = {
+    "x86_64-linux-gnu/asm/unistd_64.h": system_calls.X86_64,
+    "x86_64-linux-gnu/asm/unistd_32.h": system_calls.I386,
+    "asm-generic/unistd.h": system_calls.ARM_64,
+}
 
 
-@pytest.mark.parametrize("machine", HEADERS)
-def test_the_numbers_are_those_of_the_kernels_headers(machine):
-    if not (header := Path("/usr/include", HEADERS[machine])).exists():
+@pytest.mark.parametrize("name", HEADERS)
+def test_the_numbers_are_those_of_the_kernels_headers(name):
+    if not (header := Path("/usr/include", name)).exists():
         pytest.skip(f"{header} is not installed")
     numbers = {name: int(it) for name, it in re.findall(r"#define __NR(?:3264)?_(\w+)\s+(\d+)", header.read_text())}
-    numbers.setdefault("newfstatat", numbers.get("fstatat"))
     numbers.setdefault("fchmodat2", 452)  # It came with Linux 6.6.
-    own = system_calls.MACHINES[machine]
-    ours = {name: call[own.column] for name, call in system_calls.CALLS.items()}
-    ours |= {"seccomp": own.seccomp, "io_uring_setup": system_calls.IO_URING_SETUP}
-    if machine == "aarch64":  # The header also has these for 32-bit machines.
-        numbers = {name: each for name, each in numbers.items() if name not in ("stat", "lstat")}
+    own = HEADERS[name]
+    ours = {name: call[own.column] for name, call in (system_calls.CALLS | interruptions.CALLS).items()}
+    assert all(it.seccomp == numbers["seccomp"] for it in system_calls.MACHINES.values() if it.conventions[0] is own)
+    if own is system_calls.ARM_64:  # The header also has these for 32-bit machines.
+        numbers = {it: each for it, each in numbers.items() if it not in ("stat", "lstat", "utimensat_time64")}
+        numbers["newfstatat"] = numbers["fstatat"]
     assert ours == {name: numbers.get(name, system_calls.NONE) for name in ours}
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.trees.two_sides import Worker, in_child, write
 
+from tasksprint.observer import channel
 from tasksprint.trees import sharing
 from tasksprint.trees.delivery import Refused
 from tasksprint.trees.paths_in_values import absolute_paths_in
@@ -147,3 +148,15 @@ def test_a_clone_of_the_disk_is_not_shared_but_a_network_file_system_is(tmp_path
     assert sharing.shares(from_elsewhere(changed_ns - 1, is_on_network=True))
     assert not sharing.sees(from_elsewhere(changed_ns + 1)) and not sharing.sees(from_elsewhere(changed_ns - 1))
     assert not sharing.shares(from_elsewhere(changed_ns, user=user + 1))
+
+
+@pytest.mark.parametrize("files", [None, ["."]])
+@in_child
+def test_a_call_that_the_observer_cannot_follow_raises_unless_its_inputs_are_listed(new_script, files):
+    channel.EVENT_BYTES = 10_000
+    call = partial(Worker(new_script(files)).call, lambda: sum(os.path.exists(f"{each}.csv") for each in range(1_000)))
+    if files:
+        assert call() == 0
+    else:
+        with pytest.raises(Refused, match=r"the observer on .* it has used too many paths: .* Executor\(files="):
+            call()

@@ -18,9 +18,11 @@ if TYPE_CHECKING:
 
 SWITCH = "TASKSPRINT_OBSERVER"  # With the value "off", no process is observed.
 HINDERED = (
-    f"the call has started {{}}, which needs a privilege or traces other programs, but the files that it uses are "
-    f"observed: set {SWITCH}=off on {{}}, and list the inputs with Executor(files=[...])"
+    "the call has started {}, which needs a privilege or traces other programs, and so cannot work under the observer: "
+    "run it without resume= on a machine that shares the script's directory, or "
+    f"set {SWITCH}=off on {{}}, and {{}}"
 )
+LISTING = "list the inputs with Executor(files=[...])"
 _READY = b"ready"
 
 

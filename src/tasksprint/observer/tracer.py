@@ -1,22 +1,22 @@
-"""The observer: it waits for stopped system calls, reports their paths, and lets them continue."""
+"""The observer: it waits for threads that have stopped, passes each to the part that it concerns, and continues it."""
 
 import errno
 import os
 import signal
-import stat
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 
-from tasksprint.observer import events, kernel, system_calls
-from tasksprint.observer.channel import ROUND, Channel
-from tasksprint.observer.events import APPENDED, BLIND, HINDERED, LISTED, READ, REPLACED, STARTED, TESTED, UPDATED
+from tasksprint.observer import kernel, system_calls
+from tasksprint.observer.channel import Channel
+from tasksprint.observer.events import BLIND, HINDERED
+from tasksprint.observer.interruptions import Interruptions
+from tasksprint.observer.leak_checks import LeakChecks
 from tasksprint.observer.muting import IGNORES_NEW, MUTED
-from tasksprint.observer.places import COUNTED, OF_PACKAGES, Places, package_in
-from tasksprint.observer.system_calls import BY_FLAGS, BY_LENGTH, BY_STRUCTURE, NONE, Machine, Operand
+from tasksprint.observer.places import Places
+from tasksprint.observer.rings import Rings, Unreadable
+from tasksprint.observer.system_calls import Machine, Stop
+from tasksprint.observer.uses import Uses
 
-_WORKING_DIRECTORY = -100 & 0xFFFFFFFF  # AT_FDCWD
-_GONE = b" (deleted)"
 _STOPPING = frozenset([signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU])
 # The system call fails too, or the thread has been killed, or the descriptor is not open.
 _HARMLESS = frozenset([errno.EFAULT, errno.ESRCH, errno.ENOENT])
@@ -24,155 +24,129 @@ _HARMLESS = frozenset([errno.EFAULT, errno.ESRCH, errno.ENOENT])
 
 class Tracer:
     def __init__(self, process: int, machine: Machine, places: Places, channel: Channel) -> None:
-        self._process, self._machine, self._places, self._channel = process, machine, places, channel
-        self._reader, self._calls = kernel.Reader(machine), system_calls.by_number(machine)
-        self._round, self._reported = 0, dict[bytes, set[tuple[int, bool]]]()
-        self._packages: set[bytes] = set()
-        self._own: set[int] = set()  # The threads of the observed process.
+        self._process, self._words, self._stops = process, channel.words, system_calls.stops_for(machine)
+        self._threads = threads = kernel.Threads(machine)
+        self._uses, self._rings = Uses(threads, places, channel), Rings(threads)
+        self._interruptions, self._checks = Interruptions(threads), LeakChecks(threads)
+        self._known: set[int] = set()
         self._ignored: set[int] = set()
 
     def seize(self) -> None:
         """Trace the process, whose threads must not start others meanwhile. Raises OSError."""
-        self._reader.memory(self._process, id(self), 1)  # This process is a fork of that one.
+        self._threads.memory(self._process, id(self), 1)  # This process is a fork of that one.
         for thread in map(int, os.listdir(f"/proc/{self._process}/task")):
             kernel.seize(thread)
-            self._own.add(thread)
+            self._on_start(thread)
 
     def run(self) -> None:
         """Return once no traced process is left."""
-        words, ptrace = self._channel.words, kernel.ptrace
+        checks = self._checks
         with suppress(ChildProcessError):
             while True:
-                thread, status = os.waitpid(-1, kernel.WAIT_FOR_ALL)
-                event, number = status >> 16, status >> 8 & 0xFF
-                if event == kernel.EVENT_SECCOMP:
-                    if thread != words[MUTED] and thread not in self._ignored:
-                        self._on_system_call(thread)
-                    ptrace(kernel.CONTINUE, thread, None, None)
-                elif not os.WIFSTOPPED(status):
-                    self._own.discard(thread)
-                    self._ignored.discard(thread)
-                elif event == kernel.EVENT_STOP and number in _STOPPING:
-                    ptrace(kernel.LISTEN, thread, None, None)
+                thread, status = checks.released.pop() if checks.released else os.waitpid(-1, system_calls.WAIT_FOR_ALL)
+                if not os.WIFSTOPPED(status):
+                    self._on_end(thread)
+                elif thread in checks.attached:
+                    checks.held[thread] = status
                 else:
-                    if event == kernel.EVENT_STOP:
-                        self._on_start(thread)
-                    ptrace(kernel.CONTINUE, thread, None, None if event else number)
+                    self._on_stop(thread, status >> 16, status >> 8 & 0xFF)
 
     def _on_start(self, thread: int) -> None:
+        self._known.add(thread)
         if os.path.exists(f"/proc/{self._process}/task/{thread}"):
-            self._own.add(thread)
-        elif self._channel.words[IGNORES_NEW]:
+            self._uses.own.add(thread)
+        elif self._words[IGNORES_NEW]:
             self._ignored.add(thread)
 
-    def _on_system_call(self, thread: int) -> None:
+    def _on_end(self, thread: int) -> None:
+        for each in self._known, self._uses.own, self._ignored:
+            each.discard(thread)
+        self._forget(thread)
+
+    def _forget(self, thread: int) -> None:
+        for part in self._interruptions, self._rings, self._checks:
+            part.forget(thread)
+
+    def _on_stop(self, thread: int, event: int, number: int) -> None:
+        if thread not in self._known:
+            self._on_start(thread)
+        if event == kernel.EVENT_STOP and number in _STOPPING:
+            kernel.ptrace(kernel.LISTEN, thread, None, None)
+            return
+        is_signal = not event and number != kernel.AT_SYSTEM_CALL
         try:
-            registers = self._reader.registers(thread)
-            if registers is None or (call := self._calls.get(registers[self._machine.number_register])) is None:
-                self._report(BLIND, b"it has started a program for another architecture", thread)
-                return
-            arguments = [registers[each] for each in self._machine.argument_registers]
-            is_glance = call.flags != NONE and arguments[call.flags] & system_calls.AT_SYMLINK_NOFOLLOW
-            operands = [call.operands[0]._replace(use=events.GLANCED)] if is_glance else call.operands
-            is_rename = call.operands[-1].use == events.MOVED
-            if any([self._on_operand(thread, it, arguments, is_rename=is_rename) for it in operands]):  # noqa: C419
-                self._reader.fail(thread, errno.EACCES)
-            elif is_rename:
-                self._places.before_renaming(self._path(thread, call.operands[0], arguments)[0])
+            if event == kernel.EVENT_SECCOMP:
+                self._on_filter(thread)
+            elif is_signal or event == kernel.EVENT_STOP:
+                self._interruptions.on_signal(thread, number if is_signal else 0)
+            elif event == kernel.EVENT_EXEC:
+                self._forget(thread)
+            elif event:
+                self._checks.on_new_child(thread)
+            else:
+                self._on_start_or_end(thread)
+        except Unreadable:
+            self._on_blind(thread, b"uses io_uring in a way that cannot be followed")
+        except OSError as error:
+            if error.errno not in _HARMLESS and not is_signal:
+                is_denied = isinstance(error, PermissionError)
+                self._on_blind(thread, b"forbids reading its memory" if is_denied else b"uses a path that is too long")
+        is_followed = thread in self._interruptions.repeated or thread in self._rings.setting_up
+        request = kernel.UNTIL_SYSTEM_CALL if is_followed else kernel.CONTINUE
+        kernel.ptrace(request, thread, None, number if is_signal else None)
+
+    def _on_start_or_end(self, thread: int) -> None:
+        if thread in self._interruptions.repeated:
+            self._interruptions.on_start_or_end(thread)
+        if thread in self._rings.setting_up:
+            self._rings.after_setup(thread)
+
+    def _counts(self, thread: int) -> bool:
+        return thread != self._words[MUTED] and thread not in self._ignored
+
+    def _on_filter(self, thread: int) -> None:
+        threads = self._threads
+        if (code := threads.message(thread)) == system_calls.FOREIGN:
+            self._on_blind(thread, b"is built for another architecture")
+        elif (stop := self._stops.get(code)) is None:
+            threads.skip(thread, -errno.ENOSYS)  # That is what the program's own filter does without a tracer.
+        elif not stop.call.operands:
+            threads.registers(thread)
+            self._on_other_call(thread, stop, threads.arguments(stop.convention))
+        elif self._counts(thread):
+            threads.registers(thread)
+            if self._uses.on_system_call(thread, stop.call, threads.arguments(stop.convention)):
+                threads.skip(thread, -errno.EACCES)
+
+    def _on_other_call(self, thread: int, stop: Stop, arguments: Sequence[int]) -> None:
+        match stop.name:
+            case name if name in system_calls.TIMED_WAITS and stop.call.only_if:
+                with suppress(PermissionError):  # Its timeout then begins again after an interruption.
+                    self._interruptions.on_timed_wait(thread, stop.call.only_if, arguments, stop.convention)
+            case name if name in system_calls.MOUNTING:
+                self._uses.may_have_mounts = True
+            case "io_uring_setup":
+                self._rings.on_setup(thread, arguments)
+            case "io_uring_enter" if self._counts(thread):
+                if any([self._on_request(thread, *each) for each in self._rings.submitted(thread, arguments)]):  # noqa: C419
+                    self._threads.skip(thread, -errno.EACCES)
+            case "clone" | "clone3":
+                self._checks.on_clone(thread, stop, arguments)
+            case "wait4":
+                self._checks.on_wait(thread, arguments)
+            case "ptrace" if not self._checks.answers_ptrace(thread, arguments) and self._counts(thread):
+                self._uses.report(HINDERED, os.readlink(b"/proc/%d/exe" % thread), thread)
+
+    def _on_request(self, thread: int, call: system_calls.SystemCall, arguments: Sequence[int]) -> bool:
+        """A request that is going to fail must not hide those after it."""
+        try:
+            return self._uses.on_system_call(thread, call, arguments)
         except OSError as error:
             if error.errno not in _HARMLESS:
-                self._report(BLIND, b"it has started a program that forbids reading its memory", thread)
+                raise
+        return False
 
-    def _on_operand(self, thread: int, operand: Operand, arguments: Sequence[int], *, is_rename: bool) -> bool:
-        """Report one use of a path, and return whether it is forbidden."""
-        if (use := operand.use) == HINDERED:
-            self._report(HINDERED, os.readlink(b"/proc/%d/exe" % thread), thread)
-            return False
-        path, is_relative = self._path(thread, operand, arguments)
-        if not path:
-            return False
-        kind, is_of_program = self._places.kind_of(path), thread not in self._own
-        if kind == OF_PACKAGES and use == BY_FLAGS and is_of_program:
-            self._on_package(path)
-        if use < 0:
-            use = self._use(thread, use, arguments[max(operand.folder, operand.path) + 1])
-        if (prepare := self._places.before_using) is not None:
-            needs = use | READ if is_rename and use == events.REMOVED else use
-            fails, news = prepare(path, needs, partial(self._reader.registers, thread), is_counted=kind == COUNTED)
-            if news:
-                self._channel.put((events.LENT, news, None))
-            if fails:
-                return True
-        if kind != COUNTED and use != STARTED:
-            if operand.use == TESTED and is_of_program and path.rpartition(b"/")[0].endswith(b"bin"):
-                self._report(events.SEARCHED, path, thread)
-            return False
-        if use == STARTED and _needs_privilege(path):
-            self._report(HINDERED, path, thread)
-        self._report(use, path, thread, is_relative=is_relative)
-        return bool(use & events.WRITING) and self._places.is_protected(path)
-
-    def _path(self, thread: int, operand: Operand, arguments: Sequence[int]) -> tuple[bytes, bool]:
-        """Return the absolute path, or b"" for a pipe or the like, and whether it has led up from where it began."""
-        path = b"" if operand.path == NONE else self._reader.text(thread, arguments[operand.path])
-        is_relative = path.startswith((b"../", b"./../"))
-        if not path.startswith(b"/"):
-            folder = _WORKING_DIRECTORY if operand.folder == NONE else arguments[operand.folder] & 0xFFFFFFFF
-            if folder == _WORKING_DIRECTORY and not path:
-                return b"", False
-            link = b"cwd" if folder == _WORKING_DIRECTORY else b"fd/%d" % folder
-            if not (start := os.readlink(b"/proc/%d/%b" % (thread, link))).startswith(b"/") or start.endswith(_GONE):
-                return b"", False
-            path = b"%b/%b" % (start.rstrip(b"/"), path)
-        if b"/.." in path:  # Above a link lies the parent of its target.
-            before, step, after = (path + b"/").rpartition(b"/../")
-            path = os.path.realpath(before + step) + b"/" + after if step else path
-        return os.path.normpath(b"/" + path.lstrip(b"/")), is_relative
-
-    def _use(self, thread: int, how: int, argument: int) -> int:
-        if how == BY_LENGTH:
-            return UPDATED if argument else REPLACED
-        flags = int.from_bytes(self._reader.memory(thread, argument, 8), "little") if how == BY_STRUCTURE else argument
-        if flags & (os.O_PATH | os.O_DIRECTORY):
-            return TESTED
-        access = flags & os.O_ACCMODE
-        if flags & os.O_CREAT and flags & os.O_EXCL:
-            return events.CREATED
-        if flags & os.O_TRUNC:
-            return REPLACED
-        writing = APPENDED if flags & os.O_APPEND else UPDATED if access or flags & os.O_CREAT else 0
-        return writing if access == os.O_WRONLY else writing | READ
-
-    def _on_package(self, path: bytes) -> None:
-        if (name := package_in(path)) and name not in self._packages:
-            self._packages.add(name)
-            self._channel.put((events.PACKAGE, name, None))
-
-    def _report(self, use: int, path: bytes, thread: int, *, is_relative: bool = False) -> None:
-        if self._round != (latest := self._channel.words[ROUND]):
-            self._round, self._reported = latest, {}
-        is_of_program, reported = thread not in self._own, self._reported.setdefault(path, set())
-        if (use, is_of_program) in reported:
-            return
-        reported.add((use, is_of_program))
-        stamp, names = None if use == BLIND else events.stamp_of(path), None
-        if use & (events.REMOVED | events.MOVED) and stamp is not None and stamp.link:
-            reported.clear()  # From now on, the path may lead to another file.
-        if use & events.WRITING:
-            self._places.before_writing(events.Event(use, path, stamp))
-        if use == LISTED:
-            with suppress(OSError):
-                names = os.listdir(path)
-        self._channel.put((use, path, stamp and tuple(stamp), is_of_program, names, is_relative))
-
-
-def _needs_privilege(program: bytes) -> bool:
-    """Return whether a program would run as another user or group, or with capabilities."""
-    with suppress(OSError):
-        if not stat.S_ISREG((about := os.stat(program)).st_mode) or os.statvfs(program).f_flag & os.ST_NOSUID:
-            return False
-        if about.st_mode & stat.S_ISUID and about.st_uid != os.geteuid():
-            return True
-        is_other_group = about.st_mode & stat.S_ISGID and about.st_gid not in (os.getegid(), *os.getgroups())
-        return os.geteuid() != 0 and bool(is_other_group or os.getxattr(program, "security.capability"))
-    return False
+    def _on_blind(self, thread: int, reason: bytes) -> None:
+        if self._counts(thread):
+            with suppress(OSError):  # The thread has been killed, so its system call does not run.
+                self._uses.report(BLIND, b"its program %b %b" % (kernel.status_of(thread)[b"Name"], reason), thread)

@@ -11,7 +11,7 @@ from typing import Any
 
 from tasksprint.basics import refusals
 from tasksprint.observer import events, machinery, muting
-from tasksprint.observer.attach import HINDERED, attach
+from tasksprint.observer.attach import HINDERED, LISTING, SWITCH, attach
 from tasksprint.observer.events import Event
 from tasksprint.observer.feed import Feed
 from tasksprint.observer.places import BeforeUsing, Places
@@ -28,6 +28,10 @@ from tasksprint.trees.stays_behind import FILES_ADVICE, REASONS
 
 SHALLOW_MAX = 1_000  # The search for a relative path looks at every call, but only at this many objects.
 NOTES_MAX = 100_000  # Beyond this, a call's reads are not noted.
+BLIND = (
+    "the observer on {} cannot tell whether the call has missed a file in its copy of the script's directory, because "
+    "{}: use machines that share the directory, or {}"
+)
 _NOTES = {
     events.READ: READ, events.STARTED: READ, events.APPENDED: APPENDED, events.APPENDED | events.READ: APPENDED,
     events.UPDATED: UPDATED, events.UPDATED | events.READ: UPDATED | READ,
@@ -47,7 +51,7 @@ class Sentry:
 
     def __init__(self, scope: Scope, copy: PrivateCopy, mounted: Sequence[str], *, is_overlay: bool) -> None:
         self._scope, self._copy, self._mounted, self._is_overlay = scope, copy, mounted, is_overlay
-        self.advice = FILES_ADVICE
+        self.advice, self._listing, self._without_observer = FILES_ADVICE, LISTING, LISTING
         self.unreadable: Sequence[str] = ()  # The script's paths that lead nowhere, or to other files.
         self.unwritable: Sequence[str] = ()
         self.exempt: Sequence[str] = ()  # The machine's own directories among those.
@@ -61,6 +65,11 @@ class Sentry:
         self._has_written = False
         self._needed: set[str] = set()
         self._uses: dict[str, int] = {}
+
+    def advise(self, how_to_send: str) -> None:
+        """Give other advice, for a user who has no `files=`."""
+        self.advice, self._listing = how_to_send, f"for each input, {how_to_send}"
+        self._without_observer = f"set {SWITCH}=off there, and {self._listing}"
 
     # --- The observer ---
 
@@ -301,7 +310,9 @@ class Sentry:
             return
         use, path = event.use, os.fsdecode(event.path)
         if use == events.HINDERED:
-            self.refuse_later(HINDERED.format(path, os.uname().nodename))
+            self.refuse_later(HINDERED.format(path, os.uname().nodename, self._listing))
+        elif use == events.BLIND and not self._is_view and self._scope.files is None:  # As without an observer.
+            self.refuse_later(BLIND.format(os.uname().nodename, path, self._without_observer))
         if use >= events.PACKAGE and use != events.SEARCHED:
             return
         inside = self._inside(path)

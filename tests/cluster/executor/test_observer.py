@@ -178,6 +178,16 @@ def test_a_program_that_needs_a_privilege_raises_and_names_the_variable(local):
 
 
 @pytest.mark.slow
+def test_a_debugger_that_the_initializer_has_started_makes_the_calls_raise(local):
+    local.script("""
+        command = [sys.executable, "-c", "import ctypes; ctypes.CDLL(None).ptrace(0, 0, 0, 0)"]
+        with Executor(initializer=subprocess.run, initargs=[command]) as ex:
+            print(*(ex.submit(abs, each).exception() for each in (1, 2)))
+    """)
+    assert local.run().out.count("cannot work under the observer") == 2
+
+
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("bwrap"), reason="needs bubblewrap")
 def test_a_guests_call_is_observed_in_its_sandbox_and_avoids_a_machine_without_the_observer(local, tmp_path):
     (tmp_path / "cluster").mkdir()

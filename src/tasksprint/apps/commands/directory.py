@@ -68,7 +68,7 @@ class Directory:
             self._copy = CallDirectory(
                 self._scope, self._parent, first, kept=kept, is_seen=is_seen, may_mount=not self._shares
             )
-            self._copy.sentry.advice = "name it in the command"
+            self._copy.sentry.advise("name it in the command")
             with suppress(Unavailable):  # The command line stands for `files=`.
                 self._copy.observe()
         self._copy.forget_steps()

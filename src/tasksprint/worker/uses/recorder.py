@@ -10,7 +10,7 @@ from typing import Any
 
 from tasksprint.basics.refusals import refusal
 from tasksprint.observer import events, muting
-from tasksprint.observer.attach import HINDERED, Unavailable, attach
+from tasksprint.observer.attach import HINDERED, LISTING, Unavailable, attach
 from tasksprint.observer.events import Event
 from tasksprint.observer.feed import Feed
 from tasksprint.observer.places import COUNTED, Places
@@ -68,6 +68,7 @@ class Recorder:
         self._adopted: list[Fact] = []  # The facts of the call's earlier attempts, and of its nested calls elsewhere.
         self._held: list[Event] = []  # The events that a checkpoint has taken from the observer.
         self._so_far: bytes | None = None
+        self._hindered = b""  # A program of an import or of the initializer that could not work.
         self._began_s, self._folder, self._may_repeat = 0.0, b"", True
 
     def add_source(self, file: str) -> None:
@@ -106,6 +107,7 @@ class Recorder:
     def begin(self) -> None:
         if (found := self._taken()) or self._lookups.has_news():
             self._collect(found, (), is_call=False)
+            self._hindered = self._hindered or _hindered_in(found)
         if self._listed is not None:
             self._listed.begin()
         self._began_s = monotonic()
@@ -168,8 +170,8 @@ class Recorder:
         if self._adopted:  # What the call has written for its nested calls is none of its inputs.
             written = {self._files.name_of(each.path) for each in found if each.use & events.WRITING}
             own += [each for each in self._adopted if each[1] not in written]
-        if found and (program := next((each.path for each in found if each.use == events.HINDERED), None)):
-            raise refusal(HINDERED.format(os.fsdecode(program), os.uname().nodename))
+        if program := self._hindered or (found and _hindered_in(found)):
+            raise refusal(HINDERED.format(os.fsdecode(program), os.uname().nodename, LISTING))
         return own
 
     def _taken(self) -> list[Event]:
@@ -227,3 +229,7 @@ class Recorder:
             if (at := self._latest.get(fact[:2])) is None or self._memory[at] != fact:
                 self._latest[fact[:2]] = len(self._memory)
                 self._memory.append(fact)
+
+
+def _hindered_in(found: Iterable[Event]) -> bytes:
+    return next((each.path for each in found if each.use == events.HINDERED), b"")
