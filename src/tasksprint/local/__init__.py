@@ -12,7 +12,8 @@ map (`executor.pickling.spool`). Nothing outlives the script, so the journal is 
 else relies on the cluster's results, so the checksum that a node computes while it writes one serves as the digest
 (`pickling.result_files`). The caller links a large result's file, and maps it copy-on-write, as it does with one that
 it has fetched (`pickling.file_memory`). A value passes between an actor and a call as the location of its file
-(`executor.actors.future_arguments`), which the actor maps too.
+(`executor.actors.future_arguments`), which the actor maps too. Once these files have a quarter of the disk, memory
+takes their place (`executor.pickling.spare_memory`).
 
 On Linux, the local client's nodes are forks of one process that has imported their modules, and nothing of the user's
 (`programs.fork_server`). The client adopts each fork, so it supervises a forked node like any other.

@@ -187,7 +187,7 @@ def open_location(blob: str, own: bool) -> tuple[str, Any]:
     start, size, expected, written_s, path = blob[1:].split(" ", 4)
     span = (int(start), int(size))
     data = contents(path, writable=own, span=span)
-    if span[1] < MAP_BYTES:
+    if span[1] < MAP_BYTES or span[0]:  # It has been copied.
         _verify(data, path, expected)
         return loads(data)
     _check_file(path, span, expected, float(written_s))

@@ -23,6 +23,8 @@ HUGE_BYTES = 32 << 20
 class OwnMemory(mmap.mmap):
     """A private mapping that stands in for allocated memory, so that an array in it counts as an ordinary one."""
 
+    source: object = None  # What must last as long as the mapping.
+
 
 MayMap = Callable[[str], bool]  # It gets the path of a file.
 all_lasting: MayMap | None = None  # An actor's process sets this default for `contents`.
@@ -75,10 +77,14 @@ def _mapped(descriptor: int, size: int, writable: bool) -> memoryview | None:
         return None
 
 
+def is_within_share(disk: os.statvfs_result, held_bytes: int, further_bytes: int) -> bool:
+    return held_bytes + further_bytes <= LASTING_SHARE * (disk.f_bavail * disk.f_frsize + held_bytes)
+
+
 def _mapped_for_long(descriptor: int, size: int) -> memoryview | None:
     with suppress(OSError):
         disk, held = os.fstatvfs(descriptor), sum(_lasting_sizes.copy().values())
-        if len(_lasting_sizes) < LASTING_MAX and held + size <= LASTING_SHARE * (disk.f_bavail * disk.f_frsize + held):
+        if len(_lasting_sizes) < LASTING_MAX and is_within_share(disk, held, size):
             memory = OwnMemory(descriptor, size, access=mmap.ACCESS_COPY, trackfd=False)
             _lasting_sizes[weakref.ref(memory, _lasting_sizes.pop)] = size
             return memoryview(memory)

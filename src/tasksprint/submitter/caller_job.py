@@ -48,7 +48,7 @@ from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CallEnd as End
-from tasksprint.wire.results import Piece
+from tasksprint.wire.results import FilePart, Piece
 
 ACK_DELAY_MS = 200  # Received outcomes are acknowledged with the next batch, or after this delay.
 ACK_BYTES = limits.MIB  # Outcomes are acknowledged immediately once this many bytes are unacknowledged.
@@ -316,7 +316,7 @@ class CallerJob:
             self._changed.clear()
             await self._changed.wait()
 
-    async def put(self, source: Path | bytes, fetched: Piece | None = None) -> tuple[int, str]:
+    async def put(self, source: Path | bytes | FilePart, fetched: Piece | None = None) -> tuple[int, str]:
         """Upload data, and return the (task, key) by which calls can use it as a prerequisite.
 
         The data is stored as a file and transferred at most once to each machine. Calls may depend on it immediately,
@@ -327,10 +327,12 @@ class CallerJob:
         self._start_upload(piece, self._uploads.add(self.job_id, task, piece))
         return task, "value"
 
-    async def stored(self, source: Path | bytes, fetched: Piece | None = None) -> Piece:
-        """Keep data in a private file, from which it can be uploaded. Raises OSError."""
+    async def stored(self, source: Path | bytes | FilePart, fetched: Piece | None = None) -> Piece:
+        """Keep data in a private file, from which it can be uploaded. A part is such already. Raises OSError."""
         from tasksprint.storage.result_store import digest_file, summed_file
 
+        if isinstance(source, FilePart):
+            return source
         piece_of = summed_file if self.is_temporary else digest_file
         if fetched is not None:
             piece = _store_upload(source, self.results.new_file(), partial(_copy_of, fetched))

@@ -39,15 +39,16 @@ class LargeUploads:
         self.at_end: Callable[[int, Callable[[Any], None]], None] = lambda task, action: None  # It serves the bar.
         self._is_near: dict[str, bool] = {}  # By address: whether the client is on this machine.
 
-    async def put(self, path: Path, marks: Sequence[int] = (), bar: ProgressLine | None = None) -> int:
+    async def put(self, source: Path | FilePart, marks: Sequence[int] = (), bar: ProgressLine | None = None) -> int:
         """Upload a file, and return its task. Raises ClusterError or OSError.
 
         `marks` are ascending offsets at which parts must begin, so that a change before one moves no part after it.
         """
-        calls, size = self._calls, path.stat().st_size  # noqa: ASYNC240 - The file has just been written.
+        calls = self._calls
+        size = source.size if isinstance(source, FilePart) else source.stat().st_size  # noqa: ASYNC240 - It is new.
         if self._is_local or not KEPT_BYTES < size <= CLIENT_CACHE_BYTES or not await self._keeps_parts():
-            return (await calls.put(path))[0]
-        whole = await calls.stored(path)
+            return (await calls.put(source))[0]
+        whole = await calls.stored(source)
         client = self._client_for(whole)
         if not marks and size < CUT_BYTES:
             return calls.upload_kept(whole, client)
@@ -91,9 +92,10 @@ def cut(whole: Piece, marks: Sequence[int]) -> list[FilePart]:
     assert whole.path is not None
     parts, most = [], part_bytes(whole.size)
     with open(whole.path, "rb") as file:
+        file.seek(base := whole.start if isinstance(whole, FilePart) else 0)
         for first, end in pairwise([0, *marks, whole.size]):
             for start in range(first, end, most):
                 data = file.read(min(most, end - start))
                 about = len(data), piece_digest(data), True
-                parts.append(FilePart(*about, path=whole.path, checksum=piece_checksum(data), start=start))
+                parts.append(FilePart(*about, path=whole.path, checksum=piece_checksum(data), start=base + start))
     return parts

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Buffer
 
 
-def piece_digest(content: bytes) -> bytes:
+def piece_digest(content: bytes | memoryview) -> bytes:
     if len(content) <= LEAF_BYTES:
         return sha256(content).digest()[:DIGEST_BYTES]
     return blake2b(hashes(content, LEAF_BYTES), digest_size=DIGEST_BYTES).digest()

@@ -4,6 +4,7 @@ A call that has such a future among its arguments waits in the caller until the 
 why. Only a result that stays on the cluster (`fetch=False`) is a direct input of a step.
 
 A small outcome travels in the task's arguments. On a temporary local cluster, so does the location of a large one.
+Such a cluster keeps the result of each future in TMPDIR. If that has no room to spare, the script keeps it instead.
 """
 
 import contextlib
@@ -18,9 +19,11 @@ from weakref import WeakKeyDictionary
 from msgspec.structs import replace
 
 from tasksprint.executor import outcomes
-from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, encoded_answer, encoded_piece
+from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, contents_of, encoded_answer, encoded_piece
 from tasksprint.executor.futures import Call, CallRequest
-from tasksprint.executor.pickling.spool import SpoolFile
+from tasksprint.executor.pickling.pickles import SPOOLED_BYTES
+from tasksprint.executor.pickling.spare_memory import Claim, claim
+from tasksprint.executor.pickling.spool import SpoolFile, in_memory
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.pickling import blobs
@@ -48,6 +51,7 @@ class FutureArguments:
         self._copies: WeakKeyDictionary[Call[Any], HeldOutcome] = WeakKeyDictionary()
         self._unfinished: dict[Call[Any], HeldOutcome] = {}  # The copies whose calls have not ended.
         self._uploading: set[HeldOutcome] = set()
+        self._claims: WeakKeyDictionary[Call[Any], Claim] = WeakKeyDictionary()  # For the results on a local cluster.
 
     # --- Waiting ---
 
@@ -146,19 +150,38 @@ class FutureArguments:
             self._unfinished[call] = copy
         return copy
 
-    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None:
-        """Keep the result that has arrived for an ordinary call, if a step is waiting for it.
+    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> memoryview | None:
+        """Keep the result that has arrived for an ordinary call, if a step is waiting for it or the disk is small.
 
-        `data` is the contents of the result's file, or None if the piece is JSON text.
+        `data` is the contents of the result's file, or None if the piece is JSON text. Return what stands for it.
         """
+        if piece.size > SPOOLED_BYTES and self._is_only_for_arguments(call):
+            if (room := claim(self._job.cluster.result().folder, piece.size)) is None:
+                return self._take_over(call, piece, data)
+            self._claims[call] = room
         if not self._unfinished or (copy := self._unfinished.get(call)) is None:
-            return
+            return data
         if piece.path is not None:
             with contextlib.suppress(OSError):  # The result is then fetched again.
                 os.link(piece.path, path := self._new_path())
                 copy.encoded = SpoolFile(path, piece)
         else:
             copy.encoded = piece.read()[1:-1].decode() if data is None else bytes(data)
+        return data
+
+    def _is_only_for_arguments(self, call: Call[Any]) -> bool:
+        """Return whether a result that has arrived stays in TMPDIR just in case its future becomes an argument."""
+        if not self._job.backend.is_temporary or call.is_internal or (request := call.request) is None:
+            return False
+        return not (request.identity or request.needs_end or call.has_files)
+
+    def _take_over(self, call: Call[Any], piece: Piece, data: memoryview | None) -> memoryview | None:
+        """Keep a result in memory, and have the cluster delete it once the tasks that wait for it have ended."""
+        encoded = piece.read()[1:-1].decode() if data is None else in_memory(*blobs.split(data))
+        call.stand_in = copy = self.new_copy(call)
+        copy.encoded = encoded
+        self._job.calls.release([call.task])
+        return None if isinstance(encoded, str) else contents_of(encoded)
 
     def _complete(self, call: Call[Any], copy: HeldOutcome) -> None:
         """Resolve the copy of a call that has ended. A result that was not kept and may have changed is fetched."""

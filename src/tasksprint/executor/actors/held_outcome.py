@@ -12,14 +12,15 @@ from typing import Any
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling import result_memory
-from tasksprint.executor.pickling.spool import Spooled, SpoolFile
+from tasksprint.executor.pickling.spare_memory import Region, claim
+from tasksprint.executor.pickling.spool import Spooled, SpoolFile, in_memory
 from tasksprint.pickling import answers, blobs, unpickling
 from tasksprint.sdk import machine_faults
 from tasksprint.wire.results import Piece
 
-# An outcome as it arrived: the text of a small blob, the contents or the file of a large one, or one of several
-# outcomes (see `steps.copied`).
-Encoded = str | bytes | SpoolFile | tuple[Any, ...]
+# An outcome as it arrived: the text of a small blob, the contents or the file of a large one, its place in
+# `spare_memory`, or one of several outcomes (see `steps.copied`).
+Encoded = str | bytes | SpoolFile | Spooled | tuple[Any, ...]
 
 
 class HeldOutcome(Call[Any]):
@@ -35,20 +36,23 @@ class HeldOutcome(Call[Any]):
 
     def as_text(self) -> str:
         """Return the outcome of the finished call as the text of a small blob, or "" if it is too large."""
-        if isinstance(self.encoded, str | bytes | SpoolFile):
+        if isinstance(self.encoded, str | bytes | SpoolFile | Spooled):
             return self.encoded if isinstance(self.encoded, str) else ""
         kind, pickled, buffers = self._parts()
         return blobs.text(kind, pickled) if blobs.is_small(pickled, buffers) else ""
 
     def location(self) -> str:
         """Return where a node on this machine finds the outcome, or "" if it is not in a file."""
-        file = self.encoded
+        if isinstance(file := self.encoded, Spooled):
+            return file.location
         if not isinstance(file, SpoolFile) or file.piece is None or not file.piece.checksum:
             return ""
         return blobs.location(file.path, 0, file.piece.size, file.piece.checksum, file.made_s)
 
     def as_file(self, path: Path) -> Path | bytes:
         """Return the contents or the path of a file with the large outcome. `path` is free for writing such a file."""
+        if isinstance(self.encoded, Spooled):
+            return bytes(contents_of(self.encoded))
         if isinstance(self.encoded, bytes | SpoolFile):
             return self.encoded if isinstance(self.encoded, bytes) else Path(self.encoded.path)
         with machine_faults.naming_directory(path):
@@ -80,7 +84,13 @@ def encoded_piece(piece: Piece) -> Encoded:
     if piece.value is not None:
         return bytes(piece.value) if piece.is_file else piece.value[1:-1].decode()
     assert piece.path is not None
-    return SpoolFile(piece.path, piece)
+    file = SpoolFile(piece.path, piece, room := claim(piece.path.parent, piece.size))
+    return file if room is not None else in_memory(*blobs.unpacked_file(file.path, own=False))
+
+
+def contents_of(outcome: Spooled) -> memoryview:
+    assert isinstance(outcome.file, Region)
+    return outcome.file.contents()
 
 
 def decoded(encoded: Encoded) -> tuple[str, Any]:
@@ -91,6 +101,8 @@ def decoded(encoded: Encoded) -> tuple[str, Any]:
         kind, value = blobs.read_text(encoded)
     elif isinstance(encoded, bytes):
         kind, value = blobs.loads(memoryview(bytearray(encoded)))
+    elif isinstance(encoded, Spooled):
+        kind, value = blobs.loads(contents_of(encoded))
     elif isinstance(encoded, SpoolFile):
         kind, value = blobs.loads(result_memory.load(encoded.path, encoded.piece, is_verified=encoded.is_fresh))
     else:

@@ -119,7 +119,7 @@ class GraphCalls:
     def _start(self, name: str, request: CallRequest) -> Call[Any]:
         session, arguments, request.label = self._session, request.arguments, ""
         call = GraphCall(session, FIRST_NUMBER + next(session.data.numbers), name, request)
-        uploaded_bytes = arguments.shared.path.stat().st_size if arguments.shared is not None else 0
+        uploaded_bytes = arguments.shared.size if arguments.shared is not None else 0
         call.sent_bytes = len(arguments.data) + uploaded_bytes + sum(each.size for each in arguments.spooled)
         with session.thread.lock:
             session.open_calls.check_open()

@@ -98,7 +98,7 @@ class Pickled(Struct):
     @property
     def stored_bytes(self) -> int:
         """The size of the pickle, whether it is in memory or in a temporary file."""
-        uploaded = 0 if self.shared is None else self.shared.path.stat().st_size
+        uploaded = 0 if self.shared is None else self.shared.size
         return len(self.data) + uploaded + sum(each.size for each in self.spooled)
 
     @property
@@ -120,7 +120,8 @@ class Shared:
     def __init__(self, owner: Owner, number: int, path: Path, pickled: Pickled) -> None:
         self.owner = owner
         self.number = number
-        self.path = path
+        self.path, self.size = path, 0
+        self.room: Any = None  # The claim for its file, or else the data in memory (see `spare_memory`).
         self.given, self.modules, self.names = pickled.given, pickled.modules, pickled.names
         self.maps_files = pickled.maps_files
         self.is_private = False  # Whether each call gets its own writable copy.

@@ -3,7 +3,7 @@
 The caller writes a pickled argument (a *blob*) to a file once, and the node reads or memory-maps it, so the task
 carries only the blob's location. Creating a file costs more than writing 100 kB, so blobs that are too small to be
 mapped are appended to a shared file. A file is removed when nothing refers to any of its blobs. These files are used
-only if the cluster is removed when the Executor shuts down.
+only if the cluster is removed when the Executor shuts down. On a small disk, `spare_memory` takes their place.
 """
 
 import io
@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tasksprint.executor.pickling.spare_memory import Claim, Region, claim
 from tasksprint.limits import FILE_FRESH_MS
 from tasksprint.pickling import blobs
 from tasksprint.pickling.file_memory import MAP_BYTES
@@ -25,8 +26,8 @@ from tasksprint.wire.results import Piece
 class SpoolFile:
     """A file that exists for as long as this object does."""
 
-    def __init__(self, path: Path, piece: Piece | None = None) -> None:
-        self.path = str(path)
+    def __init__(self, path: Path, piece: Piece | None = None, room: Claim | None = None) -> None:
+        self.path, self._room = str(path), room
         self.piece = piece  # The digest and the checksum, if the file is a result that was fetched.
         self.size = 0
         self.process, self.made_s = os.getpid(), time.time()
@@ -61,9 +62,16 @@ class SpoolFile:
 class Spooled(NamedTuple):
     """The location of a pickle in a temporary file. Nodes can read the pickle for as long as this object exists."""
 
-    file: SpoolFile
+    file: SpoolFile | Region
     location: str
     size: int
+
+
+def in_memory(kind: str, pickled: bytes | memoryview, buffers: blobs.Buffers) -> Spooled:
+    """Raises OSError."""
+    region = Region(blobs.file_parts(kind, pickled, buffers))
+    location = blobs.location(region.path, region.start, region.size, blobs.checksum(pickled, buffers))
+    return Spooled(region, location, region.size)
 
 
 class Spool:
@@ -76,15 +84,20 @@ class Spool:
 
     def write(self, pickled: bytes, buffers: blobs.Buffers) -> Spooled:
         """Copy a pickle and its buffers to a file. Raises OSError."""
-        if len(pickled) + sum(map(len, buffers)) >= MAP_BYTES:
-            file, stream = self._new_file()
+        if (size := len(pickled) + sum(map(len, buffers))) >= MAP_BYTES:
+            if (new := self._new_file(size)) is None:
+                return in_memory(blobs.VALUE, pickled, buffers)
+            file, stream = new
             with stream:
                 return file.append(stream, pickled, buffers)
         with self._lock:
             # Take the file that small pickles share out of `_common` while writing to it. A reentrant call, or a call
             # after a write error, then starts a new file.
             common, self._common = self._common, None
-            file, stream = common if common is not None and common[0].process == os.getpid() else self._new_file()
+            is_ours = common is not None and common[0].process == os.getpid()
+            if (common := common if is_ours else self._new_file(MAP_BYTES + size)) is None:
+                return in_memory(blobs.VALUE, pickled, buffers)
+            file, stream = common
             try:
                 spooled = file.append(stream, pickled, buffers)
                 if file.size < MAP_BYTES:
@@ -100,6 +113,9 @@ class Spool:
                 self._common[1].close()
                 self._common = None
 
-    def _new_file(self) -> tuple[SpoolFile, io.FileIO]:
-        file = SpoolFile(self._new_path())
+    def _new_file(self, size: int) -> tuple[SpoolFile, io.FileIO] | None:
+        """Return None if the disk has no room to spare for a file of about this size."""
+        if (room := claim((path := self._new_path()).parent, size)) is None:
+            return None
+        file = SpoolFile(path, room=room)
         return file, file.open()

@@ -61,7 +61,7 @@ class Arguments(Protocol):
 
     def on_task(self, call: Call[Any]) -> None: ...
 
-    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None: ...
+    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> memoryview | None: ...
 
 
 class CallRunner:
@@ -472,7 +472,7 @@ class CallRunner:
             return
         if self._resend_if_lapsed(call, piece, data):
             return
-        self._arguments.on_result(call, piece, data)
+        data = self._arguments.on_result(call, piece, data)
         if call.ticket is not None and not is_recorded and (result := _to_record(call, piece, data)) is not None:
             try:
                 call.ticket.add(*result[1:])

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tasksprint import limits
 from tasksprint.basics.progress_line import ProgressLine
 from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.executor.pickling.spare_memory import Region, claim
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -20,7 +21,9 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.pickling import blobs, shared_memory
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
+from tasksprint.wire.content import piece_checksum, piece_digest
 from tasksprint.wire.credentials import Holder
+from tasksprint.wire.results import FilePart
 
 if TYPE_CHECKING:
     from tasksprint.basics.once import Once
@@ -79,9 +82,14 @@ class StoredData:
         return self.lender.reduce(primitive)
 
     def give(self, pickled: Pickled) -> Shared:
-        """Upload data to the cluster. It is written to a file immediately, so the caller may modify the original."""
-        shared = self._new_data(pickled)
-        pickled.write(shared.path)
+        """Upload data to the cluster. It is copied immediately, so the caller may modify the original."""
+        shared, parts = self._new_data(pickled), blobs.file_parts(blobs.VALUE, pickled.data, pickled.buffers)
+        shared.size = sum(map(len, parts))
+        # A local client would write the data to the same disk, and a named Executor keeps all that it has sent.
+        if not (self.is_local or self.is_named):
+            shared.room = claim(shared.path.parent, shared.size) or _in_memory(Region(parts))
+        if not isinstance(shared.room, FilePart):
+            pickled.write(shared.path)
         self._job.thread.post(self._start_upload, shared)
         return shared
 
@@ -122,7 +130,9 @@ class StoredData:
     def forget(self, shared: Shared) -> None:
         """Release uploaded data that no call needs any more."""
         if not self._job.thread.is_forked:
-            self._job.thread.post(self._release_upload, shared.task, _remove_file(shared.path))
+            self._job.thread.post(
+                self._release_upload, shared.task, _remove_file(shared.path) or shared.size, shared.room
+            )
 
     def dropped(self, task: int, size: int) -> None:
         """Release the result of a future that has been garbage collected, once enough of them have accumulated."""
@@ -178,13 +188,14 @@ class StoredData:
     def _start_upload(self, shared: Shared, marks: Sequence[int] = (), bar: ProgressLine | None = None) -> None:
         async def put() -> None:
             with contextlib.suppress(ClusterError, OSError):  # The calls that need this data will fail.
-                shared.task = await self._uploads.put(shared.path, marks, bar)
+                source = shared.room if isinstance(shared.room, FilePart) else shared.path
+                shared.task = await self._uploads.put(source, marks, bar)
 
         thread = self._job.thread
         thread.hold()  # The actions that are posted later may need the upload's task number.
         thread.in_background(put()).add_done_callback(lambda _: thread.resume())
 
-    def _release_upload(self, task: int, size: int) -> None:
+    def _release_upload(self, task: int, size: int, room: object = None) -> None:
         if isinstance(copy := self._logged.pop(task, None), int):
             self._release_upload(copy, size)
         if task in self._private:
@@ -192,7 +203,7 @@ class StoredData:
             self._job.calls.release([task])
         elif task and not self._job.settings.name:
             # A local cluster has only one client, so its results are not lost with a machine.
-            self._job.calls.release([task] if self.is_local else self._spare_uploads.add(task, size))
+            self._job.calls.release([task] if self.is_local else self._spare_uploads.add(task, size, room))
 
     def _release_dropped(self) -> None:
         self._dropped_bytes, self._is_release_posted = 0, False
@@ -203,21 +214,31 @@ class SpareUploads:
     """Keeps the latest unused uploads, because a lost result that was computed from one may have to be recomputed."""
 
     def __init__(self) -> None:
-        self._kept: deque[tuple[int, int]] = deque()  # The task and the size of each upload, oldest first.
+        self._kept: deque[tuple[int, int, object]] = deque()  # The task, size and room of each upload, oldest first.
         self._bytes = 0
 
-    def add(self, task: int, size: int) -> list[int]:
+    def add(self, task: int, size: int, room: object = None) -> list[int]:
         """Keep an upload if it fits, and return the tasks of those that must be released now."""
         if not 0 < size <= KEPT_BYTES:
             return [task]
-        self._kept.append((task, size))
+        self._kept.append((task, size, room))
         self._bytes += size
         released = []
         while self._bytes > KEPT_BYTES or len(self._kept) > KEPT_UPLOADS:
-            oldest, oldest_size = self._kept.popleft()
+            oldest, oldest_size, _ = self._kept.popleft()
             self._bytes -= oldest_size
             released.append(oldest)
         return released
+
+
+class _InMemory(FilePart, gc=False):
+    region: Region | None = None
+
+
+def _in_memory(region: Region) -> _InMemory:
+    data, place = region.contents(), Path(region.path)
+    about = region.size, piece_digest(data), True
+    return _InMemory(*about, path=place, checksum=piece_checksum(data), start=region.start, region=region)
 
 
 def _remove_file(path: Path) -> int:
