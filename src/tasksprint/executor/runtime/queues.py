@@ -113,7 +113,8 @@ def _put(queue: Any, value: Any, timeout_s: float | None) -> bytes:
     if timeout_s is None:
         queue.put(value)
         return DONE
-    if (manager := getattr(queue, "_manager", None)) and manager._registry[queue._token.typeid][0] is Queue:
+    kinds = getattr(getattr(queue, "_manager", None), "_registry", None)  # Only a proxy that the script has made.
+    if kinds and kinds[queue._token.typeid][0] is Queue:
         with suppress(ValueError):  # `Queue.put` refuses a negative timeout only if the queue has a `maxsize`.
             queue.put(value, True, -1)
             return UNBOUNDED
