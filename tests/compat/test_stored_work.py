@@ -62,7 +62,8 @@ class Work(Node):
 """
 
 
-@pytest.mark.parametrize("version", since("0.4", in_ci=(PREVIOUS,)))
+# Release 0.8 is the first that erases them itself.
+@pytest.mark.parametrize("version", since("0.4", in_ci=("0.7",))[:4])
 def test_the_variables_of_its_ended_jobs_are_erased(old, new, tmp_path):
     def files_with_value():
         paths = (each for each in (tmp_path / "data").rglob("*") if each.is_file())

@@ -17,7 +17,8 @@ A sandbox hides all of TaskSprint's directories, and shows a program only those 
 Where it does not work, a daemon takes no *guests*, who are the submitters other than the cluster's owner. Their tasks
 need an implicit label that such a client lacks (`view.guests`), and such a leader hands over to a coordinator that can
 run their schedulers (`coordinator.schedulers.handover`). Each node has a PID namespace of its own, in which a launcher
-gives it an id that is unique on the machine and in its job (`own_pid`).
+gives it an id that is unique on the machine and in its job (`own_pid`). Without a sandbox, the ids of a job's
+machines have different remainders (`pid_classes`).
 
 A guest's sandbox also replaces the home and the temporary directories (`guest_files`). Its installer runs inside,
 because building a package runs the guest's code. So the daemon keeps the passwords of indexes and proxies, and adds

@@ -24,7 +24,9 @@ import termios
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
 from tasksprint.programs import fork_server, forks
@@ -34,6 +36,7 @@ from tasksprint.programs.command_variables import without_values
 from tasksprint.programs.deadlines import Deadlines
 from tasksprint.programs.early_daemons import EarlyDaemons
 from tasksprint.programs.inherited import clean_environment, no_core_dumps
+from tasksprint.programs.pid_classes import start_in_class
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox, exit_code, hidden_paths
 from tasksprint.sdk import inheritance
@@ -99,6 +102,7 @@ class ChildProcess:
         nice: int = 0,
         expendable: bool = False,
         pid_key: int = 0,
+        machine: int = 0,
         sandbox: Sandbox | None = None,
         early_daemons: EarlyDaemons | None = None,
     ) -> None:
@@ -109,6 +113,7 @@ class ChildProcess:
         """
         self._on_printed, self._printed = on_printed, -1
         self._sandbox, self._hidden, self._pid_key = sandbox, list[str](), pid_key
+        self._machine = machine if sandbox is None else 0
         self._loop = asyncio.get_running_loop()
         self._reaper, self._deadlines = reaper, deadlines
         self._send_signal = os.killpg
@@ -194,7 +199,8 @@ class ChildProcess:
                     opened.callback(os.close, printed)
                     os.set_blocking(self._printed, False)
                     passed, variables[inheritance.PRINTED] = [*passed, printed], str(printed)
-                return subprocess.Popen(
+                start: partial[Any] = partial(
+                    subprocess.Popen,
                     argv,
                     cwd=where,
                     env=variables,
@@ -205,6 +211,7 @@ class ChildProcess:
                     start_new_session=True,
                     pass_fds=passed,
                 )
+                return start_in_class(start, self._machine)
         except (OSError, ValueError) as error:
             self._close_readers()
             reason = getattr(error, "strerror", None) or str(error)

@@ -150,6 +150,7 @@ class NodeProcess(UserProcess):
         number: int,
         worker: int = 0,
         pid_key: int = 0,
+        machine: int = 0,
         owner: NodeOwner,
         processes: Processes,
         environment: Mapping[str, str] | None = None,
@@ -159,11 +160,11 @@ class NodeProcess(UserProcess):
         """`nice` lowers the node's priority, so that busy nodes do not delay the client's heartbeats.
 
         `relay` is only for an Executor's worker, and gets the output for its script (see `worker.output`). For
-        `worker` and `pid_key`, see `client.core.node_numbers`.
+        `worker`, `pid_key` and `machine`, see `client.core.node_numbers`.
         """
         super().__init__(command, folder=folder, processes=processes, environment=environment)
         self.NICE = nice
-        self.number, self._worker, self.pid_key = number, worker or number, pid_key
+        self.number, self._worker, self.pid_key, self.machine = number, worker or number, pid_key, machine
         self.protocol = NodeProtocol()
         # The attempts that were sent to the node and have not ended yet, oldest first.
         self.runs: deque[Run] = deque()

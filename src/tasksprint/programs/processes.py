@@ -87,6 +87,7 @@ class Start(TypedDict):
     nice: NotRequired[int]
     expendable: NotRequired[bool]  # Whether to kill the program, and not this process, when memory runs out.
     pid_key: NotRequired[int]  # Unless it is 0, it chooses the process id in a sandbox (see `programs.own_pid`).
+    machine: NotRequired[int]  # Unless it is 0, it restricts that id without one (see `programs.pid_classes`).
     early_daemons: NotRequired[EarlyDaemons | None]  # Processes that may run the command, instead of a new one.
 
 

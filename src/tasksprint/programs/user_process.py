@@ -51,7 +51,7 @@ class UserProcess(ABC):
 
     NOUN: str  # The name for the program in error messages, such as "the node".
     NICE = 0
-    pid_key = 0  # See `Start`.
+    pid_key = machine = 0  # See `Start`.
     protocol: ProtocolState
 
     def __init__(
@@ -124,6 +124,7 @@ class UserProcess(ABC):
                 nice=self.NICE,
                 expendable=True,
                 pid_key=self.pid_key,
+                machine=self.machine,
             )
         except StartError as error:
             self.ended = True

@@ -71,6 +71,7 @@ class NodeLifecycle:
             worker=node_numbers.worker_number(info.job, effect.serial),
             # Legacy: under the rules of release 0.8, all machines of a job have the same serials.
             pid_key=node_numbers.pid_key(info.job_id if info.machine else info.job_id + own_id, effect.serial),
+            machine=info.machine,
             owner=self._events,
             processes=self._processes,
             environment=environment,

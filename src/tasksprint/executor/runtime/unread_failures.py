@@ -10,7 +10,6 @@ no pool could have pickled it. The standard `Pool` never finishes after a crash,
 import os
 
 from tasksprint.basics.exception_attributes import attributes_of
-from tasksprint.executor.outcomes import CallFailed
 
 KEPT = 100
 NOTE = "%s has failed, and the script has not read its future"
@@ -28,6 +27,8 @@ class UnreadFailures:
 
     def counts(self, error: BaseException) -> bool:
         """Return whether an exception that no worker has marked as a refusal is such a failure."""
+        from tasksprint.executor.outcomes import CallFailed  # A script loads this module before its early start.
+
         return isinstance(error, CallFailed) and (self.counts_crashes or not error.is_own)
 
     def add(self, error: BaseException, call: object, note: str = NOTE) -> None:
