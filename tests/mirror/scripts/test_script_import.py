@@ -999,3 +999,26 @@ if __name__ == "__main__":
     _, *rounds = done.stdout.split("result")
     assert ([each.split()[0] for each in rounds], done.stderr) == (["1", "2", "3"], "")
     assert rounds[1].count("pickled") == 2, "a class whose method the script calls has a fingerprint of its own"
+
+
+def test_annotations_may_use_the_scripts_type_aliases(tmp_path):
+    text = """
+        from dataclasses import dataclass
+        from tasksprint import Executor
+
+        type Vector = list[float]
+        type Tree[T] = T | list[Tree[T]]
+
+        @dataclass
+        class Point:
+            place: Vector
+            parts: Tree[int] = 1
+
+        def total(numbers: Vector) -> float:
+            return sum(numbers)
+
+        if __name__ == "__main__":
+            with Executor(1) as ex:
+                print(ex.submit(total, [1.5]).result(), ex.submit(repr, Point([2.0])).result())
+    """
+    assert script(tmp_path, text).stdout == "1.5 Point(place=[2.0], parts=1)\n"

@@ -17,7 +17,7 @@ from functools import partial, update_wrapper
 from operator import is_
 from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, ModuleType
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeAliasType
 
 from cloudpickle import cloudpickle as internals
 from msgspec import Struct
@@ -236,6 +236,10 @@ class Pickler(by_value.Pickler):
         if issubclass(kind, by_value.NAMED):
             if self._main is not None and (name := name_in(self._main, value)):
                 return self.reduce_named(value, name)
+            self._note(value.__module__)
+        elif kind is TypeAliasType:  # It is always pickled by name.
+            if self._main is not None and vars(self._main).get(value.__name__) is value:
+                self._pickled.names.add(value.__name__)
             self._note(value.__module__)
         elif issubclass(kind, ModuleType):
             self._note(value.__name__)
