@@ -43,7 +43,7 @@ class SentVariables:
         self.of_shell: list[str] = []  # The names whose values give way to the machine's.
         if cluster.is_local:
             self.from_start = {name: now.get(name) for name, _ in at_opening.items() ^ now.items()} | dict(given)
-            self._seen = set(self._now)
+            self._seen = {name for name in now if not name.startswith("TASKSPRINT_")}  # The daemons set their own.
             return
         assigned, of_shell, self._withheld = variables.divided(
             variables.at_start(), now, given, is_guest=cluster.is_guest
