@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from tasksprint.executor.actors.creation import Actors
 
 AnyPath = str | os.PathLike[str]
+CLUSTER_NUMBERS = 1_024  # How many numbers of workers a pool on a cluster counts as having used.
+_numbers_used = 0
 
 
 def open_executor(
@@ -88,6 +90,8 @@ def open_executor(
             name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s,
             outlasts_close=not isinstance(grace_s, DefaultGrace), **paths,
         )  # fmt: skip
+    if not name:  # Its workers outlive the script.
+        preparation.numbers_before = _take_numbers(workers if address is None else CLUSTER_NUMBERS)
     session = Session(backend, settings)
     if resumer is not None:
         resumer.attach(session)
@@ -114,6 +118,13 @@ def open_executor(
         session.close(wait=True, at_once=True)
         raise
     return submission, Once(partial(_new_actors, session, requests)), preparation
+
+
+def _take_numbers(count: int) -> int:
+    """`multiprocessing` numbers the workers of all pools of a script in turn, and programs seed them by that."""
+    global _numbers_used
+    _numbers_used += count
+    return _numbers_used - count
 
 
 def _new_actors(session: Session, requests: Requests) -> Actors:

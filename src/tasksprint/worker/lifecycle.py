@@ -23,13 +23,13 @@ EXIT_MS = 10_000  # Once its job has ended, a worker is killed if it takes longe
 _FILE: Any = io.IOBase.__base__
 
 
-def become_child(number: int, *, is_local: bool) -> None:
+def become_child(number: int) -> None:
     """Give the process a unique name and a parent, which libraries use to tell workers from the main process."""
     from multiprocessing import process
 
     internals: Any = process
     current: Any = process.current_process()
-    current.name = f"TaskSprintProcess-{number}" if is_local else f"TaskSprintProcess-{os.uname().nodename}-{number}"
+    current.name = f"TaskSprintProcess-{number}"
     current._identity = (number,)
     never_ready, _ = os.pipe()  # This pipe is never closed, so the parent always appears alive.
     internals._parent_process = internals._ParentProcess("MainProcess", os.getppid(), never_ready)

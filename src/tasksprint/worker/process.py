@@ -456,7 +456,7 @@ class Worker:
                 os.environ[name] = value
         install_main(self._state.main, setup.main)
         sys.argv[:] = setup.argv
-        lifecycle.become_child(self._work.number, is_local=self.local is not None)
+        lifecycle.become_child(setup.numbers_before + self._work.number)
         for_children = self.install(packages)
         asked.ignore_ended_children()
         settings.apply(setup.process_settings)

@@ -1,13 +1,13 @@
 """The numbers and process ids of a job's nodes differ, whichever machines start them."""
 
-from tasksprint.client.core.node_numbers import pid_key, serial, worker_number
+from tasksprint.client.core.node_numbers import pid_key, serial
 from tasksprint.programs.own_pid import FEW, FIRST, STEP, id_of
 
 
 def test_no_two_nodes_of_a_job_share_a_number_or_a_process_id():
     counts = {machine: 20_000 if machine < 3 else 130 for machine in range(1, 501)}
     serials = [serial(machine, started) for machine, count in counts.items() for started in range(count)]
-    assert len({worker_number(77, each) for each in serials}) == len(serials)
+    assert len(set(serials)) == len(serials)
     assert len({id_of(pid_key("job", each), (1 << 22) - FIRST) for each in serials}) == len(serials)
 
 
@@ -21,6 +21,5 @@ def test_consecutive_keys_use_all_ids():
     assert [len({id_of(key, count) for key in range(count)}) for count in (FEW, 2 * STEP)] == [FEW, 2 * STEP - 1]
 
 
-def test_the_first_job_counts_from_1_and_the_next_has_other_numbers():
-    first, second = ([worker_number(job, serial(1, started)) for started in range(8)] for job in (1, 2))
-    assert first == [*range(1, 9)] and not {*first} & {*second}
+def test_the_first_machine_counts_from_0():
+    assert [serial(1, started) for started in range(8)] == [*range(8)]

@@ -8,8 +8,6 @@ from math import isqrt
 from zlib import crc32
 
 BLOCK = 64  # So many nodes of a machine have consecutive serials.
-NUMBERS = 1 << 22  # As many as Linux has process ids. A multiple of a number must still fit a seed of 32 bits.
-JOB_STEP = 40_009  # A script's next pool has other numbers, as it has with `multiprocessing`.
 
 
 def serial(machine: int, started: int) -> int:
@@ -23,11 +21,6 @@ def serial(machine: int, started: int) -> int:
     root = isqrt(product - 1)
     smaller = 2 * sum((product - 1) // each for each in range(1, root + 1)) - root * root  # Dirichlet's hyperbola.
     return (smaller + sum(product % each == 0 for each in range(1, machine))) * BLOCK + place
-
-
-def worker_number(job: int, serial: int) -> int:
-    """Return the number that a node is told. Those of a cluster's first job begin with 1."""
-    return 1 + ((job - 1) * JOB_STEP + serial) % NUMBERS
 
 
 def pid_key(job_id: str, serial: int) -> int:

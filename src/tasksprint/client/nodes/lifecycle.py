@@ -68,7 +68,7 @@ class NodeLifecycle:
             job=info.job_id,
             folder=folder,
             number=effect.node,
-            worker=node_numbers.worker_number(info.job, effect.serial),
+            worker=effect.serial + 1,
             # Legacy: under the rules of release 0.8, all machines of a job have the same serials.
             pid_key=node_numbers.pid_key(info.job_id if info.machine else info.job_id + own_id, effect.serial),
             machine=info.machine,

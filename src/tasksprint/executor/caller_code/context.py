@@ -102,6 +102,7 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = requirements
         self.seeds: ScriptSeeds | None = None  # None if the Executor has a `seed`.
+        self.numbers_before = 0  # See `Setup`.
 
     def time_zone(self) -> Zone:
         """Return the zone that a local worker would have."""
@@ -213,6 +214,7 @@ class Contexts:
             watch=self.watch(),
             programs=b"" if is_local else _programs(),
             of_shell=variables.of_shell,
+            numbers_before=preparation.numbers_before,
             **(_loggers() if self.state.sends_loggers else {}),
         )
 

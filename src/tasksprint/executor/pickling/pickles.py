@@ -238,9 +238,9 @@ class Pickler(by_value.Pickler):
                 return self.reduce_named(value, name)
             self._note(value.__module__)
         elif kind is TypeAliasType:  # It is always pickled by name.
-            if self._main is not None and vars(self._main).get(value.__name__) is value:
-                self._pickled.names.add(value.__name__)
             self._note(value.__module__)
+            if self._main is not None and vars(self._main).get(name := value.__name__) is value:
+                self._pickled.names.add(name)
         elif issubclass(kind, ModuleType):
             self._note(value.__name__)
         elif kind is lazy_imports.LazyImport:

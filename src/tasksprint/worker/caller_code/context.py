@@ -42,6 +42,7 @@ class Setup(NamedTuple):
     watch: tuple[Any, ...] = ()  # With `resume=`, the fields of `uses.watch.Watch`.
     programs: bytes = b""  # Unless the cluster is local, the checksums of the names on the script's PATH.
     of_shell: Sequence[str] = ()  # The names in `environment` that give way to a machine's `--pass-env`.
+    numbers_before: int = 0  # It is added to the number of each worker, so that the script's next pool has others.
 
 
 class Context(NamedTuple):
