@@ -10,7 +10,7 @@ from tasksprint.executor.caller_code.variable_kinds import is_credential
 from tasksprint.worker.asked_variables import EVERY, checksum_of
 
 
-def fate(name, value="1", *, is_assigned=False, is_guest=False):
+def fate(name, value="x", *, is_assigned=False, is_guest=False):
     first = {} if is_assigned else {name: value}
     assigned, of_shell, withheld = variables.divided(first, {name: value}, (), is_guest=is_guest)
     assert len(assigned) + len(of_shell) + len(withheld) <= 1
@@ -42,6 +42,7 @@ def test_a_value_can_show_that_a_variable_describes_the_machine(monkeypatch):
     assert fate("HOST", os.uname().nodename) == fate("TEMP", "/tmp/ann") == "machine's"
     assert fate("PROJ_DATA", "/opt/conda/envs/geo/share/proj") == "withheld"
     assert fate("SSL_CERT_FILE", "/opt/conda/envs/geo/ssl/cacert.pem", is_assigned=True) == "machine's"
+    assert (fate("LD_WINDOW", "50"), fate("LD_THRESHOLD", "0.8", is_assigned=True)) == ("of shell", "assigned")
     assert fate("DATA", "/opt/conda/envs/geo/data") == "of shell"
     monkeypatch.setattr(sys, "prefix", "/usr")
     assert fate("WORDS", "/usr/share/dict/words") == "of shell"
@@ -62,11 +63,13 @@ CREDENTIALS = """
     DB_PASS=x GITHUB_PAT=x SSHPASS=x github_token=x MAPS_APIKEY=x SLURM_JWT=x BW_SESSION=x SLACK_WEBHOOK_URL=x
     GOOGLE_APPLICATION_CREDENTIALS=x npm_config__authToken=x TOKEN2=x DATABASE_URL=postgres://ann:pw@db/sales
     CACHE=redis://:pw@cache DB=mysql://ann:p/w@d@db REMOTE=https://ghp_1@example.org/a.git
+    DB_PASSWORD=1234 PRIMARY_KEY=x CACHE_KEY_SECRET=x
     ODBC=Server=db;Uid=ann;Pwd=pw BLOB=https://example.org/a?sv=1&sig=abc JDBC=jdbc:postgresql://db/a?password=pw
 """
 SETTINGS = """
     TOKENIZERS_PARALLELISM=false MAX_TOKENS=5 AUTHOR=ann PASSES=3 KEYSPACE=a MONKEY=a DATA_PATH=a PATTERN=a BYPASS=1
     DATABASE_URL=postgres://ann@db:5432/sales SERVER=http://db:8080/@ann IMAGE=python:3@sha256:12 MAIL_TO=a@example.org
+    SORT_KEY=size S3_KEY_PREFIX=a/ TOKEN_LIMIT=4096 PAD_TOKEN=<pad> FIRST_PASS=1 USE_AUTH=false
 """
 
 
@@ -99,4 +102,4 @@ def test_a_credential_gets_a_slow_digest_if_the_cluster_keeps_it():
         return variable_digests.describe(values, (), is_kept=is_kept)
 
     assert described(True, RATE="1") == described(False, RATE="1")
-    assert described(False, TOKEN="1") != described(True, TOKEN="1") != described(True, TOKEN="2")
+    assert described(False, TOKEN="a") != described(True, TOKEN="a") != described(True, TOKEN="b")

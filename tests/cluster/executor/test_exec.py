@@ -295,6 +295,9 @@ def test_the_hash_seed_repeats_no_recorded_call(run, tmp_path):
     assert first.stderr == "." and not second.stderr.startswith(".")
 
 
-@pytest.mark.parametrize(("options", "variables"), [([], {"PYTHONHASHSEED": "7"}), (["--env", "PYTHONHASHSEED=7"], {})])
+@pytest.mark.parametrize(
+    ("options", "variables"),
+    [([], {"PYTHONHASHSEED": "7"}), ([], {"PYTHONHASHSEED": "random"}), (["--env", "PYTHONHASHSEED=7"], {})],
+)
 def test_the_users_own_hash_seed_applies_to_both(run, options, variables):
     assert run(*EXEC, *options, "main.py", text=HASHED, variables=variables).stdout.startswith("true")

@@ -68,7 +68,9 @@ def exec_command(words: tuple[str, ...], is_module: bool, **options: Any) -> Non
         settings["environment"] = dict(variable(each).split("=", 1) for each in options["variables"])
     name = os.path.basename(program.arguments[0])
     request = {"name": name, "is_module": program.is_module, "machines": machines, "settings": settings}
-    if "PYTHONHASHSEED" not in os.environ:
+    if os.environ.get("PYTHONHASHSEED") == "random":  # Each worker would draw its own.
+        os.environ["PYTHONHASHSEED"] = str(1 + int.from_bytes(os.urandom(4)) % (2**32 - 1))
+    elif "PYTHONHASHSEED" not in os.environ:
         # A pool that forks shares the script's hashes, so the script gets the seed of the workers. A new seed in each
         # run would not do, because the results that `--resume` has recorded may contain hashes.
         os.environ["PYTHONHASHSEED"] = settings.get("environment", {}).get("PYTHONHASHSEED", "0")

@@ -48,10 +48,13 @@ class SentVariables:
         assigned, of_shell, self._withheld = variables.divided(
             variables.at_start(), now, given, is_guest=cluster.is_guest
         )
+        if process_role.is_exec and "PYTHONHASHSEED" in self._withheld:  # Even a guest's pool may fork.
+            self._withheld.remove("PYTHONHASHSEED")
+            of_shell["PYTHONHASHSEED"] = now["PYTHONHASHSEED"]
         self._seen = {"TZ", *assigned, *of_shell}
         if (inherited := cluster.variables) is not None:
             changes = {name: each for name, each in inherited.changes().items() if name not in given}
-            self._later = {name: each for name, each in changes.items() if is_fixed(name)}
+            self._later = {name: each for name, each in changes.items() if is_fixed(name, each[1])}
             assigned |= {name: value for name, (_, value) in changes.items() if name not in self._later}
             self._seen |= {*inherited.first, *changes}
         self._sent, self.of_shell = of_shell | assigned, [name for name in of_shell if name not in assigned]

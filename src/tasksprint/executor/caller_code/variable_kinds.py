@@ -66,6 +66,13 @@ _CREDENTIALS_NAME = (
     r"|^(BW|OP)_SESSION"  # These unlock the vaults of Bitwarden and 1Password.
     r"|^AWS_(DEFAULT_PROFILE|PROFILE|CONFIG_FILE|ROLE_ARN)$"  # These select a credential that only the script has.
 )
+# In these, the words above mean something else.
+_HARMLESS_WORDS = (
+    r"(?i)(?<![A-Z])((SORT|PARTITION|CACHE|GROUP|JOIN|ROW|INDEX)_KEYS?|(PAD|BOS|EOS|UNK|MASK|SEP|CLS)_TOKEN"
+    r"|(KEY|TOKEN)_(PREFIX|COLUMN|FIELD|LIMIT|COUNT|LENGTH|SIZE))(?![A-Z])"
+)
+_SWITCHES = ("", "0", "1", "true", "false", "yes", "no", "on", "off")
+_NUMBER = r"[-+]?\d[\d.]*(e[-+]?\d+)?"
 # A URL with a password, or with a token in place of the user; a connection string or a query with one; a key in PEM.
 _CREDENTIALS_VALUE = (
     r"(?i)://[^\s/:@]*:(?!\d+/)\S+@|https?://[^\s/@]+@|(password|pwd|token|secret|(api_?|account)key|\bsig)="
@@ -83,8 +90,9 @@ def _matcher(patterns: tuple[str, ...]) -> Callable[[str], re.Match[str] | None]
     return re.compile("|".join(exact)).match
 
 
-def is_fixed(name: str) -> bool:
-    return is_among(name, FIXED) or ("ipykernel" in sys.modules and is_among(name, OF_KERNEL))
+def is_fixed(name: str, value: str | None) -> bool:
+    is_listed = is_among(name, FIXED) or ("ipykernel" in sys.modules and is_among(name, OF_KERNEL))
+    return is_listed and not is_setting(name, value)
 
 
 def is_bound(name: str) -> bool:
@@ -93,10 +101,10 @@ def is_bound(name: str) -> bool:
 
 
 def is_setting(name: str, value: str | None) -> bool:
-    """Return whether a variable is a program's setting, which HOST=prod and TEMP=310 are in spite of their names."""
+    """Return whether a variable is a program's setting, as HOST=prod, TEMP=310 and LD_WINDOW=50 are."""
     if value is not None and name in ("HOST", "TEMP", "TMP"):
         return value != os.uname().nodename if name == "HOST" else not os.path.isabs(value)
-    return not is_bound(name)
+    return not is_bound(name) or (name.startswith("LD_") and re.fullmatch(_NUMBER, value or "") is not None)
 
 
 def is_in_environment(value: str | None) -> bool:
@@ -107,7 +115,8 @@ def is_in_environment(value: str | None) -> bool:
 
 
 def is_credential(name: str, value: str) -> bool:
-    return bool(re.search(_CREDENTIALS_NAME, name) or re.search(_CREDENTIALS_VALUE, value))
+    is_named = re.search(_CREDENTIALS_NAME, re.sub(_HARMLESS_WORDS, "", name)) and value.lower() not in _SWITCHES
+    return bool(is_named or re.search(_CREDENTIALS_VALUE, value))
 
 
 def counts(name: str, value: str | None, *, is_assigned: bool) -> bool:

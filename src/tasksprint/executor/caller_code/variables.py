@@ -32,7 +32,7 @@ def divided(first: Mapping[str, str], now: Mapping[str, str], given: Container[s
     found = Variables({}, {}, [])
     for name in sorted(first.keys() | now.keys()):
         value = now.get(name)
-        if name in given or kinds.is_fixed(name):
+        if name in given or kinds.is_fixed(name, value):
             continue
         if value == first.get(name):
             _add_of_shell(found, name, now[name], is_guest=is_guest)
