@@ -48,7 +48,8 @@ class Misses:
         self._traces: dict[str, Trace] = {}
         self._searched: dict[str, bool] = {}  # Whether each program has been found.
         self._exhausted: set[str] = set()  # Those whose search has reached the end of PATH.
-        self.may_be_searching: Callable[[], object] = bool  # Whether a program that a call has started is running.
+        # Whether a program that a call has started is running. It adds the last events of those that have ended.
+        self.may_be_searching: Callable[[], object] = bool
         self.adopted: list[Miss] = []  # Those of the call's nested calls and earlier attempts.
         self.lasting: list[Miss] = []  # Those of imports and the initializer, on which all calls may depend.
         self.globals: Sequence[Any] = ()
@@ -153,8 +154,9 @@ class Misses:
 
     def programs(self) -> list[str]:
         """Return the programs that the call has tried to start, and that this machine lacks."""
+        is_searching = not all(self._searched.values()) and self.may_be_searching()
         names = {it for it, found in self._searched.items() if not found and os.fsencode(it) not in events.PROBES}
-        return sorted(names & self._exhausted if names and self.may_be_searching() else names)
+        return sorted(names & self._exhausted if is_searching else names)
 
     def found(self) -> list[Miss]:
         programs = [Miss(PROGRAM, os.fsencode(each)) for each in self.programs()]

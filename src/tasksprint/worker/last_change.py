@@ -37,7 +37,7 @@ class LastChange:
         self._handlers: int | None = None  # The number of exit handlers that imports have registered.
         self._forks = left_programs.fork_mark()  # As it was when no program was running.
         self._is_busy = self._was_busy = False  # Whether a thread or a program has outlasted this call, and any.
-        copy.sentry.misses.may_be_searching = self._programs
+        copy.sentry.misses.may_be_searching = self._may_be_searching
 
     def before_call(self) -> None:
         """Prepare for a call or the initializer."""
@@ -55,6 +55,11 @@ class LastChange:
         is_busy, self._is_busy = self._is_busy or bool(programs) or _has_threads(), False
         self._was_busy |= is_busy
         return is_busy or (not has_more and atexit._ncallbacks() != self._handlers)
+
+    def _may_be_searching(self) -> bool:
+        is_running = bool(self._programs())
+        self._copy.sentry.follow()  # A program may have finished its search and ended since the last look.
+        return is_running
 
     def _programs(self) -> list[int]:
         if (forks := left_programs.fork_mark()) is not None and forks == self._forks:
