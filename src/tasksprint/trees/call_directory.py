@@ -347,6 +347,8 @@ class CallDirectory:
             now_ns, tree, later = self._site.now_ns(), self._tree, Events()
             entries = {self.scope.absolute(each.path): after(each.seen, each, now_ns) for each in self._edits}
             self._copy.assume(entries)
+            if self.loans is not None:
+                self.loans.renew_placeholders(entries)
             self._copy.watch(entries)
             self._tree, self._shown = Tree(tree.layers, tree.top | entries, tree.packs), None
             is_complete = self._copy.watcher.take(later)

@@ -362,7 +362,9 @@ def test_files_that_the_initializer_opens_stay_open(remote, data):
         database.execute("create table texts (text)")
         database.executemany("insert into texts values (?)", [[f"{it:03}" * 100_000] for it in range(20)])
     with Executor(initializer=open_both, initargs=[f"{data}/log", f"{data}/db"], **remote) as ex:
-        assert [ex.submit(look_up, it).result() for it in range(20)] == [f"{it:03}" for it in range(20)]
+        # The first worker ends long after its only call.
+        found = [ex.options(labels=[f"client-{min(it + 1, 2)}"]).submit(look_up, it).result() for it in range(20)]
+    assert found == [f"{it:03}" for it in range(20)]
     assert read(f"{data}/log").split() == ["earlier", *map(str, range(20))]
 
 

@@ -116,6 +116,12 @@ class Ledger:
                     found.add(path)
         return found
 
+    def renew_placeholders(self, paths: Iterable[str]) -> None:
+        """A short placeholder that stays in the copy has grown by what was appended."""
+        for path in self._copy.lent.keys() & paths:
+            if (entry := self._copy.entries.get(path)) is not None and entry.kind != DIRECTORY and entry.unsent:
+                _renew_placeholder(self._copy.prefix + path, entry.size)
+
     def give_back(self, in_use: Collection[str]) -> set[str]:
         """Remove the borrowed files that are not in use. Return the paths that must get their version's entries again.
 
@@ -137,8 +143,7 @@ class Ledger:
         for path in stays:
             if (entry := copy.entries.get(path)) is not None and entry.kind == DIRECTORY:
                 folders[path] = self._partial(path, entry.mode)
-            elif entry is not None and entry.unsent:  # A short placeholder has grown by what was appended.
-                _renew_placeholder(copy.prefix + path, entry.size)
+        self.renew_placeholders(stays)
         copy.assume(folders)
         copy.lent = {path: lent[path] for path in self.kept}
         ended = self.roots - needed
