@@ -83,10 +83,10 @@ def source_of(project):
 
 
 def accounts_files():
-    """Return what TaskSprint has stored in the account's home and in its registry of daemons."""
+    """Return what TaskSprint has stored in the account's home and in its registry of daemons, with links followed."""
     registry = Path(tempfile.gettempdir(), f"tasksprint-{os.geteuid()}")
     tops = Path.home() / ".tasksprint", registry / "homes", registry / "private"
-    return {str(path) for top in tops for path in top.rglob("*")}
+    return {os.path.realpath(path) for top in tops for path in top.rglob("*")}
 
 
 def run(project, name, command):

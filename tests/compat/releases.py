@@ -16,6 +16,7 @@ from tests.peers import fetching
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.local.cluster import free_ports
+from tasksprint.programs.private import MEETING_PLACE
 
 # The commit of each release, oldest first.
 RELEASES = {
@@ -79,6 +80,7 @@ class Installation(contextlib.ExitStack):
             "PATH": os.environ["PATH"], "USER": "user", "HOME": str(folder), "TASKSPRINT_HOME": str(folder / "data"),
             "TASKSPRINT_SANDBOX": "none", **({"PYTHONPATH": str(release / "src")} if release else {}), **variables,
         }  # fmt: skip
+        self.environment |= {name: os.environ[name] for name in [MEETING_PLACE] if name in os.environ}
         self.wrapper: list[str] = []  # A command that starts each process.
         self.printed: dict[str, Path] = {}  # The file with the standard output of each daemon, by name.
 
