@@ -248,7 +248,11 @@ def test_a_fork_does_not_keep_the_lock():
     text = """
         import os, sys, tasksprint
         with tasksprint.Executor(1, resume="done"):
-            if not os.fork():
+            has_started, starting = os.pipe()
+            if os.fork():
+                os.read(has_started, 1)  # The child has the lock until it has run its first line.
+            else:
+                os.write(starting, b"!")
                 os.read(0, 1)
             os._exit(0)
     """
