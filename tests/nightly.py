@@ -23,7 +23,8 @@ THOROUGH = f"{PYTEST} -n auto --hypothesis-profile thorough"
 SLOW = {
     "mirror-1": ["mirror/scripts/test_[a-h]*"],
     "mirror-2": ["mirror/*"],
-    "resume": ["cluster/executor/test_resume*"],
+    "resume-1": ["cluster/executor/test_resume.py"],
+    "resume-2": ["cluster/executor/test_resume*"],
     "executor-1": ["cluster/executor/test_[a-l]*"],
     "executor-2": ["cluster/executor/*"],
     "cluster": ["cluster/*"],
