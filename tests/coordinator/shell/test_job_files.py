@@ -128,7 +128,8 @@ def test_no_callback_runs_after_close(gone: bool, tmp_path: Path) -> None:
         if gone:
             files.close()
         await asyncio.to_thread(files._thread.shutdown)
-        await asyncio.sleep(0)
+        for _ in range(5):  # The result passes through two futures, each of which may take an iteration of the loop.
+            await asyncio.sleep(0)
 
     run_scenario(tmp_path, scenario)
     assert (tmp_path / "job" / "program").is_dir()
